@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Final, Literal, TypeAlias
 
 import msgspec
 
@@ -12,26 +11,9 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import ChangeRequest, HoldingNode, Outlook, RingChanges
-from objstore.membership.redundancy import Redundancy
-from objstore.model.fault_tolerance import FaultTolerance, LossLimits
-from objstore.model.objects import Scheme
-from objstore.replication.data_rings import DataRings
+from objstore.membership.redundancy import NextLoss
 
-__all__ = [
-    "ChangeAsked",
-    "NextLoss",
-    "Node",
-    "Nodes",
-    "NodesView",
-    "loss_by_limits",
-    "loss_by_quorums",
-    "next_loss",
-    "put_together",
-]
-
-_ONLINE: Final = frozenset({"self", "alive", "suspect"})
-NextLoss: TypeAlias = Literal["nothing", "writes", "pause", "data"]
-"""The effect of losing one more node: none, no large writes, unavailability until a node returns, or data loss."""
+__all__ = ["ChangeAsked", "Node", "Nodes", "NodesView", "put_together"]
 
 
 class Node(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,15 +61,11 @@ class NodesView:
         self,
         views: Callable[[], Sequence[NodeView]],
         changes: RingChanges,
-        rings: DataRings,
-        redundancy: Callable[[], Awaitable[Redundancy]],
-        tolerance: Callable[[], Awaitable[FaultTolerance]],
+        next_loss: Callable[[], Awaitable[NextLoss]],
     ) -> None:
         self._views = views
         self._changes = changes
-        self._rings = rings
-        self._redundancy = redundancy
-        self._tolerance = tolerance
+        self._next_loss = next_loss
 
     def operations(self) -> Iterator[Operation]:
         yield Operation(
@@ -113,14 +91,9 @@ class NodesView:
         nodes = list(put_together(self._views(), outlook.nodes))
         move = outlook.move
         is_of_this_ring = move is not None and move.ring_version == outlook.ring_version
-        loss = next_loss(nodes, outlook, self._rings.scheme)
-        if self._rings.tolerance > 1:
-            loss = loss_by_limits(await self._tolerance())
-        elif loss == "nothing":
-            loss = loss_by_quorums(await self._redundancy())
         return Nodes(
             nodes=nodes,
-            next_loss=loss,
+            next_loss=await self._next_loss(),
             is_in_place=outlook.is_in_place,
             pace=outlook.pace,
             move=move if is_of_this_ring else None,
@@ -160,41 +133,3 @@ def put_together(views: Sequence[NodeView], holding: Sequence[HoldingNode]) -> I
                 out=held.out,
                 share=held.share,
             )
-
-
-def next_loss(nodes: Sequence[Node], outlook: Outlook, scheme: Scheme) -> NextLoss:
-    """Return the effect of losing one more node."""
-    holding = [node for node in nodes if node.holds_data]
-    there = [node for node in holding if node.state in _ONLINE]
-    # An offline node counts until its data has been rebuilt elsewhere.
-    away = [
-        node for node in holding if node not in there and (node.share or not outlook.is_in_place)
-    ]
-    if outlook.losses_max <= len(away):
-        return "data"
-    if away:
-        return "pause"
-    taking = [node for node in there if node.share]
-    return "writes" if len(taking) <= scheme.durable_shards_min else "nothing"
-
-
-def loss_by_limits(report: FaultTolerance) -> NextLoss:
-    """Return the cost of one more loss in a store that may survive one although a node is offline."""
-    costs: dict[NextLoss, LossLimits] = {
-        "data": report.no_data_loss,
-        "pause": report.reads,
-        "writes": report.writes,
-    }
-    return next(
-        (cost for cost, of in costs.items() if (of.nodes or of.drives).count < 1), "nothing"
-    )
-
-
-def loss_by_quorums(redundancy: Redundancy) -> NextLoss:
-    """Return the cost of one more loss when all nodes are online. The rings do not show lagging replicas, rebuilds or etcd."""
-    if redundancy.is_whole:
-        return "nothing"
-    if redundancy.rebuilding:
-        return "data"
-    is_readable = msgspec.structs.replace(redundancy, is_writable=True).is_whole
-    return "writes" if is_readable else "pause"

@@ -72,7 +72,7 @@ class Cluster(msgspec.Struct, frozen=True):
     scheme: str
     """`k+m`: k data shards and m parity shards."""
     durable_shards_min: int
-    """The number of shards that must be durable before a write is acknowledged."""
+    """The number of shards that must be durable before a write is acknowledged; more if a node holds several."""
     problems: dict[str, str]
     """Current problems by subject, with the recommended action."""
     drives: list[Drive]

@@ -13,7 +13,7 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.names import NodeId
 from objstore.model.plural import counted
 from objstore.placement import Ring
-from objstore.replication.scheme import nodes_survived, schemes_of
+from objstore.replication.quorums import layout_limit
 
 __all__ = [
     "change_warnings",
@@ -85,12 +85,19 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
     """Yield what is dangerous about a change of the data ring."""
     if after is before:
         return
-    old, new = (nodes_survived(ring, schemes_of(ring).large) for ring in (before, after))
+    old, new = (layout_limit(ring, "node") for ring in (before, after))
     if new < old:
         yield (
             f"this lowers the redundancy: data survives the loss of {counted(new, 'node')} "
             f"instead of {old}. To keep it, add another node first."
         )
+    elif before.goal:
+        old, new = (layout_limit(ring, "drive_after_node") for ring in (before, after))
+        if new < old:
+            yield (
+                f"this lowers the redundancy: after the loss of a node, data survives {counted(new, 'further drive')} "
+                f"instead of {old}. To keep it, add another node first."
+            )
     receivers = {member.node for member in after.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):
         yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."

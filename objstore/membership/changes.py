@@ -43,7 +43,8 @@ from objstore.model.objects import Scheme
 from objstore.placement import Ring
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.placement_report import PlacementReport, placement_report
-from objstore.replication.scheme import describe_ring, nodes_survived, schemes_of
+from objstore.replication.quorums import layout_limit
+from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
@@ -274,7 +275,8 @@ class RingChanges:
         for version in sorted(rings, reverse=True):
             ring = rings[version]
             has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
-            losses_max.append(nodes_survived(ring, self._scheme(ring)) if has_several else 0)
+            limit = await asyncio.to_thread(layout_limit, ring, "node", is_reduced=self._is_reduced)
+            losses_max.append(limit if has_several else 0)
             if await is_balanced(self._control, version):
                 break
         return min(losses_max)

@@ -18,17 +18,19 @@ from objstore.cluster.ring_builder import PlacementError, catalog_replicas
 from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
 from objstore.cluster.tolerance import domains_needed, read_tolerance, store_tolerance
 from objstore.jobs.rebuild import marked_for_rebuild
-from objstore.membership.loss_limits import Place, StoreState, Voters, loss_limits
+from objstore.membership.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance
 from objstore.model.features import DATA_GOALS, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
+from objstore.model.objects import Extent
 from objstore.placement import Ring, count_domains
-from objstore.replication.data_rings import update_ring, wanted_ring
+from objstore.replication.data_rings import DataRings, update_ring, wanted_ring
 from objstore.replication.goals import TWO_NODES
-from objstore.replication.layouts import NODES_MIN
-from objstore.replication.locations import Drives
+from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN
+from objstore.replication.locations import Drives, located
 from objstore.replication.placement_report import placement_report
+from objstore.replication.quorums import Place, layout_limit, stored_schemes
 from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
 from objstore.storage.offline_drive import OfflineDrive
@@ -43,10 +45,14 @@ class Survey(NamedTuple):
     """What a backend knows about its catalog, its control store and its network."""
 
     voters: Collection[Voters]
-    has_repairs: bool
-    """The repair queue has entries, or cannot be read."""
+    queue: tuple[Extent, ...] | None
+    """The extents in the repair queue, or None if it is long or cannot be read."""
     cut_off: Collection[NodeId] = ()
     """Running nodes that count as offline, because a link to them is cut."""
+    control_error: str = ""
+    """Why etcd accepts no writes."""
+    led_count: int = 0
+    """The number of catalog partitions that this cluster node leads."""
 
 
 class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,9 +89,12 @@ class ToleranceHandler:
     """`nodes` in a cluster, otherwise `directories`."""
     is_reduced: bool
 
-    async def report(self) -> FaultTolerance:
-        survey, rings = await asyncio.gather(self.survey(), self._rings_in_use())
-        ring, places = rings[-1], await self._places(rings)
+    async def state(self) -> tuple[StoreState, Survey]:
+        """Survey the store. The replicas and drives of a node that does not respond count as lost."""
+        survey = await self.survey()
+        known = await read_rings(self.control, DATA_RINGS)
+        rings = await self._rings_in_use(known)
+        places = await self._places(rings)
         online = [
             slot
             for slot, drive in self.drives.items()
@@ -98,24 +107,49 @@ class ToleranceHandler:
             voters=survey.voters,
             rings=rings,
             places=places,
-            intact=set(online).difference(await marked_for_rebuild(self.control)),
+            online=set(online),
+            rebuilding=set(await marked_for_rebuild(self.control)),
             writable={slot for slot, takes in zip(online, has_room, strict=True) if takes},
-            is_settled=len(rings) == 1 and not survey.has_repairs,
+            queued=self._blocks(survey.queue, known, rings),
             is_reduced=self.is_reduced,
         )
+        return state, survey
+
+    async def report(self) -> FaultTolerance:
+        state, survey = await self.state()
+        ring = state.rings[-1]
         no_data_loss, reads, writes = await asyncio.to_thread(loss_limits, state)
         scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
         return FaultTolerance(
             tolerance=tolerance,
+            data=(ring.goal or TWO_NODES) if self.domain == "nodes" else None,
             no_data_loss=no_data_loss,
             reads=reads,
             writes=writes,
-            is_lower_bound=not state.is_settled or bool(survey.cut_off),
+            is_lower_bound=len(state.rings) > 1 or survey.queue != () or bool(survey.cut_off),
             is_reached=ring.tolerance == 1 or lowest >= min(ring.tolerance, scheme.m),
-            notes=tuple(self._notes(tolerance, rings)),
+            notes=(
+                *self._notes(tolerance, state.rings),
+                *await asyncio.to_thread(_goal_notes, ring),
+            ),
         )
+
+    def _blocks(
+        self, queue: Sequence[Extent] | None, known: Mapping[int, Ring], rings: Sequence[Ring]
+    ) -> set[Block] | None:
+        """Return the blocks of queued extents that are not on their primary drives."""
+        if queue is None or any(extent.ring_version not in known for extent in queue):
+            return None
+        homes = DataRings(known)
+        counted = {s for ring in rings for s in stored_schemes(ring, is_reduced=self.is_reduced)}
+        return {
+            Block(tuple(filter(None, located(homes, extent, block))), extent.scheme.k)
+            for extent in queue
+            if extent.scheme in counted
+            for block in extent.misplaced_blocks
+        }
 
     async def choose(
         self, tolerance: int | None, data: str | None = None, *, is_dry_run: bool = False
@@ -192,9 +226,8 @@ class ToleranceHandler:
         places = await self._places([ring])
         return len({places[m.drive].node for m in ring.members if not m.is_draining})
 
-    async def _rings_in_use(self) -> list[Ring]:
+    async def _rings_in_use(self, rings: Mapping[int, Ring]) -> list[Ring]:
         """Return the last balanced data ring and all later ones."""
-        rings = await read_rings(self.control, DATA_RINGS)
         in_use: list[Ring] = []
         for version in sorted(rings, reverse=True):
             in_use.insert(0, rings[version])
@@ -231,3 +264,17 @@ class ToleranceHandler:
         if tolerance > 1:
             counted = "" if self.is_reduced else ", and are not counted above"
             yield f"REDUCED_REDUNDANCY objects survive only one loss{counted}."
+
+
+def _goal_notes(ring: Ring) -> list[str]:
+    if not ring.goal:
+        return []
+    notes = []
+    if layout_limit(ring, "drive_after_node") < FURTHER_DRIVES[ring.goal]:
+        notes.append(
+            f"The current layout does not meet the goal `{ring.goal}`. Add a node, or run "
+            f"`objstore-node tolerance --survive {ring.goal}` to choose a scheme for the remaining nodes."
+        )
+    if schemes_of(ring).large.k > 1 and layout_limit(ring, "node") <= 1:
+        notes.append("Erasure-coded data does not survive the loss of two nodes.")
+    return notes

@@ -1,10 +1,9 @@
 """Loss limits: the largest number of nodes, drives or zones whose loss a store survives, whichever they are. Pure.
 
-Almost every condition has the form "`needed` of these places remain". The worst loss for such a quorum takes the failure domains
-with the most places first, so no search over loss sets is necessary. The limit of a guarantee is the lowest of its conditions.
+Every verdict on a running store comes from `component_limits`. The limit of a guarantee is the lowest of its components.
 
-The drives of stored data are known from the ring only if nothing waits for the rebalancer or for repair. Otherwise the limits
-rest on what every block had when it was acknowledged, and are lower bounds.
+The drives of stored data are known from the ring only if nothing waits for the rebalancer and the repair queue is short enough to
+read. Otherwise the limits rest on what holds for every block, wherever it is, and are lower bounds.
 """
 
 from __future__ import annotations
@@ -12,32 +11,30 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import chain, combinations
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from objstore.consensus.quorum import majority_size
 from objstore.model.fault_tolerance import LossLimit, LossLimits
 from objstore.model.names import DriveId
-from objstore.model.objects import Scheme
 from objstore.placement import Ring
-from objstore.replication.domains import can_write
-from objstore.replication.scheme import scheme_for, scheme_of_class, scheme_of_small
+from objstore.replication.quorums import (
+    UNLIMITED,
+    Kind,
+    Place,
+    Quorum,
+    is_writable,
+    ring_quorums,
+    stored_schemes,
+)
 
-__all__ = ["Place", "StoreState", "Voters", "loss_limits"]
+__all__ = ["Block", "StoreState", "Voters", "component_limits", "loss_limits"]
 
-_Kind = Literal["node", "drive", "zone"]
-_UNLIMITED: Final = 4
-"""More losses than any scheme survives."""
 _FAILOVER: Final = frozenset({"etcd", "coordinator"})
 """Reads need these components only after the next loss."""
 
-
-class Place(NamedTuple):
-    """The failure domains of a shard, a replica or a vote. A loss of a kind whose field is empty does not affect it."""
-
-    drive: str = ""
-    node: str = ""
-    zone: str = ""
+_Limits = list[tuple[str, int]]
 
 
 class Voters(NamedTuple):
@@ -50,6 +47,17 @@ class Voters(NamedTuple):
     """The online voters that have all committed entries. Empty if the group does not work now."""
     holds_data: bool = True
 
+    @property
+    def majority(self) -> Quorum:
+        return Quorum(self.current, majority_size(self.size))
+
+
+class Block(NamedTuple):
+    """The drives that hold the shards of a block, and how many of them a read needs."""
+
+    drives: tuple[DriveId, ...]
+    needed: int
+
 
 @dataclass(frozen=True, kw_only=True)
 class StoreState:
@@ -60,126 +68,147 @@ class StoreState:
     """The data rings that may have placed existing data, the newest last."""
     places: Mapping[DriveId, Place]
     """The failure domains of all members of these rings."""
-    intact: Collection[DriveId]
-    """The drives that are online and not being rebuilt."""
+    online: Collection[DriveId]
+    rebuilding: Collection[DriveId] = ()
     writable: Collection[DriveId]
     """The drives that are online and have free space."""
-    is_settled: bool
-    """All shards are on their primary drives in the newest ring."""
+    queued: Collection[Block] | None = ()
+    """The blocks that wait for repair, or None if they are not known."""
     is_reduced: bool = False
 
+    @cached_property
+    def intact(self) -> Mapping[DriveId, Place]:
+        return {d: self.places[d] for d in self.online if d not in self.rebuilding}
 
-class _Quorum(NamedTuple):
-    component: str
-    places: tuple[Place, ...]
-    needed: int
-
-    def limit(self, kind: _Kind) -> int:
-        spare = len(self.places) - self.needed
-        if spare < 0:
-            return -1
-        domains = Counter(filter(None, (getattr(place, kind) for place in self.places)))
-        for lost, (_, count) in enumerate(domains.most_common()):
-            if (spare := spare - count) < 0:
-                return lost
-        return _UNLIMITED
+    @cached_property
+    def data_bounds(self) -> list[set[Quorum]]:
+        """Sets of quorums. No block is lost while all quorums of any one set are met."""
+        acknowledged = set(_anywhere(self, is_complete=False))
+        if self.queued is None or any(r.tolerance < self.rings[-1].tolerance for r in self.rings):
+            return [acknowledged]
+        intact, (ring, *later) = self.intact, self.rings
+        queued = {
+            Quorum(tuple(intact[d] for d in block.drives if d in intact), block.needed)
+            for block in self.queued
+        }
+        if later:
+            return [acknowledged, queued.union(_anywhere(self, is_complete=True))]
+        return [
+            queued | ring_quorums(ring, stored_schemes(ring, is_reduced=self.is_reduced), intact)
+        ]
 
 
 def loss_limits(state: StoreState) -> tuple[LossLimits, LossLimits, LossLimits]:
     """Return the limits for no data loss, for reads and for writes."""
-    stored = set(_ring_quorums(state) if state.is_settled else _acknowledged_quorums(state))
-    kept = [quorum for group in state.voters if group.holds_data for quorum in _durability(group)]
-    serving = [_Quorum(g.component, g.current, majority_size(g.size)) for g in state.voters]
     places = [*state.places.values(), *(place for group in state.voters for place in group.online)]
-    kinds: list[_Kind] = ["drive"]
+    kinds: list[Kind] = ["drive"]
     if any(place.node for place in places):
-        kinds.append("node")
+        kinds += ["node", "drive_after_node"]
     if len({place.zone for place in places}) > 1:
         kinds.append("zone")
-    no_loss, reads, writes = {}, {}, {}
-    for kind in kinds:
-        data = ("data", min(quorum.limit(kind) for quorum in stored))
-        majorities = [(quorum.component, quorum.limit(kind)) for quorum in serving]
-        no_loss[kind] = _lowest([data, *((q.component, q.limit(kind)) for q in kept)])
-        reads[kind] = _lowest(
-            [data, *((c, max(n, 0) if c in _FAILOVER else n) for c, n in majorities)]
+    lowest = {kind: [*map(_lowest, component_limits(state, kind))] for kind in kinds}
+
+    def of(guarantee: int) -> LossLimits:
+        limits = {kind: each[guarantee] for kind, each in lowest.items()}
+        return LossLimits(
+            nodes=limits.get("node"),
+            drives=limits["drive"],
+            zones=limits.get("zone"),
+            drives_after_node=limits.get("drive_after_node"),
         )
-        writes[kind] = _lowest([("data", _write_limit(state, kind)), *majorities])
-    return _by_kind(no_loss), _by_kind(reads), _by_kind(writes)
+
+    return of(0), of(1), of(2)
 
 
-def _by_kind(limits: Mapping[_Kind, LossLimit]) -> LossLimits:
-    return LossLimits(nodes=limits.get("node"), drives=limits["drive"], zones=limits.get("zone"))
+def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _Limits]:
+    """Return the limit of the data and of each group of voters: for no data loss, for reads and for writes."""
+    data = ("data", max(min(q.limit(kind) for q in bound) for bound in state.data_bounds))
+    kept = [(g.component, _durability(g, kind)) for g in state.voters if g.holds_data]
+    serving = [(g.component, g.majority.limit(kind)) for g in state.voters]
+    spared = () if kind == "drive_after_node" else _FAILOVER
+    return (
+        [data, *kept],
+        [data, *((name, max(count, 0) if name in spared else count) for name, count in serving)],
+        [("data", _write_limit(state, kind)), *serving],
+    )
 
 
-def _lowest(limits: Sequence[tuple[str, int]]) -> LossLimit:
+def _lowest(limits: _Limits) -> LossLimit:
     lowest = min(count for _, count in limits)
     return LossLimit(lowest, tuple(sorted({name for name, count in limits if count == lowest})))
 
 
-def _durability(group: Voters) -> Iterator[_Quorum]:
-    """Yield the conditions under which each acknowledged entry keeps a copy, whichever majority has stored it."""
+def _durability(group: Voters, kind: Kind) -> int:
+    """Return the losses after which each acknowledged entry keeps a copy, whichever majority has stored it."""
+    majority = majority_size(group.size)
     candidates = len(group.online) if group.current else group.size
-    yield _Quorum(group.component, group.online, candidates - majority_size(group.size) + 1)
-    if group.current:
-        yield _Quorum(group.component, group.current, 1)
+    online = Quorum(group.online, candidates - majority + 1)
+    current = Quorum(group.current or group.online, 1)
+    if kind != "drive_after_node":
+        return min(online.limit(kind), current.limit(kind))
+
+    def after(node: str) -> int:
+        left, serving = online.without("node", node), current.without("node", node)
+        if group.current and len(serving.places) >= majority:
+            # The group goes on, so a majority of the remaining voters gets every entry before a drive fails.
+            left = left._replace(needed=len(left.places) - majority + 1)
+        return min(left.limit("drive"), serving.limit("drive"))
+
+    return min((after(place.node) for place in group.online), default=-1)
 
 
-def _schemes(ring: Ring, *, is_reduced: bool = False) -> set[Scheme]:
-    scheme = scheme_of_class(scheme_for(ring.width), is_reduced=is_reduced)
-    return {scheme, scheme_of_small(scheme)}
+def _anywhere(state: StoreState, *, is_complete: bool) -> Iterator[Quorum]:
+    """Yield quorums for blocks that may be on any drives, by handoff or because only some of their shards have moved.
 
-
-def _ring_quorums(state: StoreState) -> Iterator[_Quorum]:
-    ring = state.rings[-1]
-    places = {
-        n: state.places[m.drive] for n, m in enumerate(ring.members) if m.drive in state.intact
-    }
-    for scheme in _schemes(ring, is_reduced=state.is_reduced):
-        for row in {tuple(sorted(row[: scheme.width])) for row in ring.rows()}:
-            yield _Quorum("data", tuple(places[n] for n in row if n in places), scheme.k)
-
-
-def _acknowledged_quorums(state: StoreState) -> Iterator[_Quorum]:
-    """A block may be on any drives, but its write quorum lets it survive the loss of a number of failure domains."""
+    An acknowledged block survives as many nodes as its ring's tolerance, whichever drives of them it uses. A complete block has
+    all its shards on different drives, and at most `m` of them on one node.
+    """
     # A drive leaves the ring only after its data has moved.
     used = {m.drive for ring in state.rings for m in ring.members if not m.is_draining}
     used.intersection_update(member.drive for member in state.rings[-1].members)
     for ring in state.rings:
-        if len({state.places[member.drive].node for member in ring.members}) > 1:
-            # Any one drive of a node can be the one that has the node's shard.
-            domains = {d: (place := state.places[d])._replace(drive=place.node) for d in used}
-        else:
-            domains = {m.drive: state.places[m.drive] for m in ring.members if m.drive in used}
-        every = set(domains.values())
-        whole = every.difference(place for d, place in domains.items() if d not in state.intact)
-        for scheme in _schemes(ring, is_reduced=state.is_reduced):
-            if every:
-                yield _Quorum("data", tuple(whole), len(every) - min(ring.tolerance, scheme.m))
+        has_nodes = len({state.places[member.drive].node for member in ring.members}) > 1
+        domains: dict[str, list[DriveId]] = {}
+        for drive in sorted(used, key=lambda drive: (drive in state.intact, drive)):
+            domains.setdefault(state.places[drive].node if has_nodes else drive, []).append(drive)
+        for scheme in stored_schemes(ring, is_reduced=state.is_reduced):
+            # The worst block has its shards on the failed drives of a node.
+            most = max(1, scheme.m) if is_complete else 1
+            drives = [drive for each in domains.values() for drive in each[:most]]
+            spare = scheme.m if is_complete else min(ring.tolerance, scheme.m)
+            yield Quorum(
+                tuple(state.intact[d] for d in drives if d in state.intact), len(drives) - spare
+            )
 
 
-def _write_limit(state: StoreState, kind: _Kind) -> int:
+def _write_limit(state: StoreState, kind: Kind) -> int:
     """Any drive can take a shard by handoff, so only the number of usable drives on each node matters."""
     ring = state.rings[-1]
     usable = [m for m in ring.members if not m.is_draining and m.drive in state.writable]
 
-    def works(drives_by_node: Collection[int]) -> bool:
-        return all(can_write(each, drives_by_node, ring.tolerance) for each in _schemes(ring))
+    def drive_limit(sizes: Iterable[int]) -> int:
+        # The worst loss empties the smallest nodes first.
+        order = [node for node, size in enumerate(sorted(sizes)) for _ in range(size)]
+        failing = (
+            n for n in range(UNLIMITED + 1) if not is_writable(ring, Counter(order[n:]).values())
+        )
+        return next(failing, UNLIMITED + 1) - 1
 
     if kind == "drive":
-        # The worst loss empties the smallest nodes first.
-        sizes = Counter(member.node for member in usable)
-        order = sorted((member.node for member in usable), key=lambda node: (sizes[node], node))
-        failing = (n for n in range(_UNLIMITED + 1) if not works(Counter(order[n:]).values()))
-        return next(failing, _UNLIMITED + 1) - 1
+        return drive_limit(Counter(member.node for member in usable).values())
     domains: dict[str, Counter[str]] = {}
     for member in usable:
-        domains.setdefault(getattr(state.places[member.drive], kind), Counter())[member.node] += 1
+        place = state.places[member.drive]
+        domains.setdefault(place.zone if kind == "zone" else place.node, Counter())[
+            member.node
+        ] += 1
     shapes = Counter(tuple(sorted(nodes.values())) for nodes in domains.values())
-    for count in range(_UNLIMITED + 1):
-        if not all(works([*chain(*left)]) for left in _remainders(shapes, count)):
+    if kind == "drive_after_node":
+        return min((drive_limit(chain(*left)) for left in _remainders(shapes, 1)), default=-1)
+    for count in range(UNLIMITED + 1):
+        if not all(is_writable(ring, [*chain(*left)]) for left in _remainders(shapes, count)):
             return count - 1
-    return _UNLIMITED
+    return UNLIMITED
 
 
 def _remainders(

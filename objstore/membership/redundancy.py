@@ -1,38 +1,23 @@
-"""Cluster redundancy: whether the store currently survives the loss of any one node."""
+"""Cluster redundancy: the verdict on the loss of any one node, as it follows from the loss limits."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-from objstore.cluster.control.store import ControlStore
-from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
-from objstore.jobs.rebalance import Urgency
-from objstore.jobs.rebalance_progress import MoveProgress, read_progress
-from objstore.jobs.rebuild import marked_for_rebuild
-from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
-from objstore.model.errors import ObjstoreError
-from objstore.model.names import DriveId
-from objstore.placement.ring import Ring
-from objstore.replication.scheme import scheme_for, scheme_of_class, scheme_of_small, write_quorum
+from objstore.membership.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.loss_limits import component_limits
 from objstore.rpc.method import Codec, Method
 from objstore.rpc.router import Router
-from objstore.storage.drive import Drive
-from objstore.storage.offline_drive import OfflineDrive
 
-__all__ = [
-    "SAFETY",
-    "Redundancy",
-    "RedundancyHandler",
-    "control_error",
-    "line_of",
-    "surviving_data",
-]
+__all__ = ["SAFETY", "NextLoss", "Redundancy", "RedundancyHandler", "line_of"]
+
+NextLoss: TypeAlias = Literal["nothing", "writes", "pause", "data"]
+"""The effect of losing one more node: none, no large writes, unavailability until a node returns, or data loss."""
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,7 +26,7 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
     catalogue: float
     """The fraction of the metadata partitions that keep a quorum."""
     data: float
-    """The fraction of the object data that stays readable."""
+    """1 if all object data is certain to stay readable, otherwise 0. Older nodes report a fraction during a rebalance."""
     is_writable: bool = True
     """Enough nodes remain to store new objects."""
     is_missing_some: bool = False
@@ -54,6 +39,8 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes with a drive that is being rebuilt."""
     data_nodes: int = 0
     """The number of nodes that get data. Older nodes do not report it."""
+    is_healing: bool = False
+    """Data is being rebalanced or repaired."""
 
     @property
     def is_whole(self) -> bool:
@@ -63,8 +50,6 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _PAIR: Final = 2
-_PROBE_KEY: Final = "probe"
-_PROBE_S: Final = 4.0
 _DECIMAL: Final = Codec[int](lambda number: b"%d" % number, int)
 
 SAFETY: Final = Method[None, Redundancy]("cluster.safety", 10.0)
@@ -73,110 +58,63 @@ _SURVIVING: Final = Method[None, int]("catalogue.surviving", 10.0, response=_DEC
 
 
 class RedundancyHandler:
-    """Computes the redundancy of the whole cluster."""
+    """Reports what the loss of one more node would cost."""
 
     def __init__(
-        self,
-        control: ControlStore,
-        replication: ReplicationStatusBoard,
-        drives: Mapping[DriveId, Drive],
-        *,
-        is_reduced: bool = False,
-        etcd_missing: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
+        self, tolerance: ToleranceHandler, etcd_missing: Callable[[], Awaitable[tuple[str, ...]]]
     ) -> None:
-        """`is_reduced` means that the default storage class survives the loss of only one drive.
-
-        `etcd_missing` is None if the nodes do not run their own etcd members.
-        """
-        self._control = control
-        self._replication = replication
-        self._drives = drives
-        self._is_reduced = is_reduced
+        self._tolerance = tolerance
         self._etcd_missing = etcd_missing
 
     def register(self, router: Router) -> None:
-        router.register(SAFETY, lambda _: self.look())
-        router.register(_SURVIVING, lambda _: self._replication.surviving(is_local=True))
+        router.register(SAFETY, lambda _: self.redundancy())
+        router.register(_SURVIVING, lambda _: self._surviving())
 
-    async def look(self) -> Redundancy:
-        """Query all nodes. The replicas and drives of a node that does not respond count as lost."""
-        surviving, error, etcd_missing = await asyncio.gather(
-            self._replication.surviving(),
-            control_error(self._control),
-            self._missing_etcd_members(),
+    async def redundancy(self) -> Redundancy:
+        return (await self._assess())[0]
+
+    async def next_loss(self) -> NextLoss:
+        redundancy, is_durable, _ = await self._assess()
+        if not is_durable:
+            return "data"
+        if not msgspec.structs.replace(redundancy, is_writable=True).is_whole:
+            return "pause"
+        return "nothing" if redundancy.is_writable else "writes"
+
+    async def _surviving(self) -> int:
+        redundancy, _, survey = await self._assess()
+        return int(redundancy.catalogue * survey.led_count)
+
+    async def _assess(self) -> tuple[Redundancy, bool, Survey]:
+        """Return the redundancy, whether everything acknowledged outlasts one more node, and the survey behind both."""
+        (state, survey), etcd_missing = await asyncio.gather(
+            self._tolerance.state(), self._etcd_missing()
         )
-        fraction = surviving / max(1, self._replication.partitions_count)
-        rings = await read_rings(self._control, DATA_RINGS)
-        ring = rings[max(rings)]
-        nodes = await nodes_of(self._control, slot_of)
-        holding = {slot: nodes.get(slot) for slot in (member.drive for member in ring.members)}
-        staying = [member.drive for member in ring.members if not member.is_draining]
-        taking = await asyncio.gather(*map(self._takes, staying))
-        serving = {holding[slot] for slot, takes in zip(staying, taking, strict=True) if takes}
-        missing = {holding[slot] for slot in staying if not self._is_served(slot)}
-        scheme = scheme_of_class(scheme_for(ring.width), is_reduced=self._is_reduced)
-        can_lose = len({*holding.values()}) > 1 and len(missing) < scheme.m
-        marked = filter(self._is_served, await marked_for_rebuild(self._control))
-        rebuilding = {holding.get(slot) for slot in marked}
-        records = (await list_nodes(self._control)).values()
-        return Redundancy(
-            catalogue=min(1.0, fraction),
-            data=await self._data(ring) if can_lose else 0.0,
-            is_writable=len(serving) > _needed(ring),
-            is_missing_some=bool(missing),
+        kept, reads, writes = await asyncio.to_thread(component_limits, state, "node")
+        broken = [component for component, count in writes if count < 1]
+        has_failover = "coordinator" not in broken and bool(
+            "etcd" not in broken
+            or etcd_missing
+            or survey.control_error  # These name the cause themselves.
+        )
+        catalog = [count > 0 for component, count in writes if component == "catalog"]
+        staying = [member.drive for member in state.rings[-1].members if not member.is_draining]
+        rebuilding = {
+            state.places[drive].node for drive in state.online if drive in state.rebuilding
+        }
+        records = (await list_nodes(self._tolerance.control)).values()
+        redundancy = Redundancy(
+            catalogue=sum(catalog) / len(catalog) if catalog and has_failover else 0.0,
+            data=float(dict(reads)["data"] > 0),
+            is_writable="data" not in broken,
+            is_missing_some=bool(survey.cut_off) or any(d not in state.online for d in staying),
             etcd_missing=etcd_missing,
-            control_error=error,
-            data_nodes=len({holding[slot] for slot in staying}),
+            control_error=survey.control_error,
             rebuilding=tuple(each.address for each in records if each.node_id in rebuilding),
+            data_nodes=len({state.places[drive].node for drive in staying}),
+            is_healing=len(state.rings) > 1 or survey.queue != (),
         )
-
-    async def _missing_etcd_members(self) -> tuple[str, ...]:
-        return () if self._etcd_missing is None else await self._etcd_missing()
-
-    def _is_served(self, slot: DriveId) -> bool:
-        drive = self._drives.get(slot)
-        return drive is not None and not isinstance(drive, OfflineDrive)
-
-    async def _takes(self, slot: DriveId) -> bool:
-        """Tell whether a drive is in service and has room."""
-        if not self._is_served(slot):
-            return False
-        try:
-            return not (await self._drives[slot].usage()).shortage
-        except ObjstoreError:
-            return False
-
-    async def _data(self, ring: Ring) -> float:
-        if await is_balanced(self._control, ring.version):
-            return 1.0
-        return surviving_data(ring.version, await read_progress(self._control))
-
-
-async def control_error(control: ControlStore) -> str:
-    """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
-    try:
-        async with asyncio.timeout(_PROBE_S):
-            await control.put(_PROBE_KEY, b"", expected_revision=1)
-    except TimeoutError:
-        return "etcd does not respond"
-    except ObjstoreError as error:
-        return error.message
-    return ""
-
-
-def _needed(ring: Ring) -> int:
-    """Return how many machines take what is stored, whatever its size."""
-    scheme = scheme_for(ring.width)
-    return max(write_quorum(each, ring.tolerance) for each in (scheme, scheme_of_small(scheme)))
-
-
-def surviving_data(ring_version: int, progress: MoveProgress | None) -> float:
-    """Return which part of the data a move has made safe: it begins with what the next loss would take. Pure."""
-    if progress is None or progress.ring_version != ring_version or not progress.partitions:
-        return 0.0
-    if progress.urgency != Urgency.LAST.name.lower():
-        return 1.0
-    return progress.partitions_done / progress.partitions
+        return redundancy, all(count > 0 for _, count in kept), survey
 
 
 def line_of(safety: Redundancy) -> str:
@@ -209,12 +147,18 @@ def _cause(safety: Redundancy) -> str:
         return "only one node stores data. Add nodes with `objstore-node cluster add`."
     if safety.data_nodes == _PAIR and not safety.catalogue:
         return "the catalog needs both data nodes. Add a third node or a witness, or start the one that is down."
+    return _data_cause(safety)
+
+
+def _data_cause(safety: Redundancy) -> str:
+    if safety.catalogue == 1 and safety.rebuilding:
+        return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."
+    if safety.catalogue == 1 > safety.data and safety.is_healing and not safety.is_missing_some:
+        return "some data may depend on one node until the rebalance and the repairs have finished."
     if min(safety.catalogue, safety.data) < 1:
         return (
             f"only {int(100 * safety.catalogue)}% of the catalog and {int(100 * safety.data)}% of "
             "the data would stay available. If these figures do not rise, a node, drive or link "
             "is down: `objstore-node cluster check` identifies it."
         )
-    if safety.rebuilding:
-        return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."
     return ""

@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
 __all__ = ["FaultTolerance", "LossLimit", "LossLimits"]
+
+_COLUMNS: Final = {
+    "nodes": ("NODES", "FAILING"),
+    "drives": ("DRIVES", "FAILING"),
+    "zones": ("ZONES", "FAILING"),
+    "drives_after_node": ("DRIVES AFTER A NODE", "-"),
+}
+"""The heading of each limit, and its text for -1."""
 
 
 class LossLimit(msgspec.Struct, frozen=True):
@@ -17,18 +26,20 @@ class LossLimit(msgspec.Struct, frozen=True):
     limited_by: tuple[str, ...]
     """The components that one more loss can break: `catalog`, `data`, `etcd`, `coordinator` or `control store`."""
 
-    def __str__(self) -> str:
-        return f"{'FAILING' if self.count < 0 else self.count} ({', '.join(self.limited_by)})"
+    def text(self, negative: str) -> str:
+        return f"{negative if self.count < 0 else self.count} ({', '.join(self.limited_by)})"
 
 
 class LossLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The losses that one guarantee survives. Each limit assumes no further loss of another kind."""
+    """The losses that one guarantee survives. Each of the first three limits assumes no further loss of another kind."""
 
     nodes: LossLimit | None
     """Null on a standalone server."""
     drives: LossLimit
     zones: LossLimit | None
     """Null unless the nodes are in several zones."""
+    drives_after_node: LossLimit | None = None
+    """The drives that can fail after any one node has failed; -1 if no node can be lost. Null on a standalone server."""
 
 
 class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,15 +58,19 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
     is_reached: bool = True
     """False while a store that is laid out for tolerance 2 does not survive two losses."""
     notes: tuple[str, ...] = ()
+    data: str | None = None
+    """What object data is meant to survive: `node`, `node+drive` or `two-nodes`. Null on a standalone server."""
 
     def lines(self) -> Iterator[str]:
         guarantees = {"no data loss": self.no_data_loss, "reads": self.reads, "writes": self.writes}
-        kinds = [kind for kind in ("nodes", "drives", "zones") if getattr(self.reads, kind)]
-        rows = [["", *(kind.upper() for kind in kinds)]]
-        rows += [[name, *(str(getattr(of, k)) for k in kinds)] for name, of in guarantees.items()]
+        kinds = [kind for kind in _COLUMNS if getattr(self.reads, kind)]
+        rows = [["", *(_COLUMNS[kind][0] for kind in kinds)]]
+        for name, limits in guarantees.items():
+            rows.append([name, *(getattr(limits, kind).text(_COLUMNS[kind][1]) for kind in kinds)])
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         bound = " at least" if self.is_lower_bound else ""
-        yield f"Tolerance {self.tolerance}. Losses that are{bound} survived now, and the components that limit them:"
+        goal = "" if self.data in {None, "two-nodes"} else f", data {self.data}"
+        yield f"Tolerance {self.tolerance}{goal}. Losses that are{bound} survived now, and the components that limit them:"
         for row in rows:
             yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
         yield from self.notes

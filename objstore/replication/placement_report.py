@@ -6,7 +6,7 @@ The report describes the rings. It applies to stored data once the rebalancer ha
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -16,11 +16,12 @@ from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
-from objstore.model.names import DriveId, Zone
+from objstore.consensus.quorum import majority_size
+from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 from objstore.placement import ONE_ZONE, Ring
-from objstore.replication.domains import can_write
-from objstore.replication.scheme import schemes_of, write_quorum
+from objstore.replication.quorums import Place, Quorum, is_writable, layout_quorums, stored_schemes
+from objstore.replication.scheme import schemes_of
 
 __all__ = [
     "PlacementReport",
@@ -112,7 +113,9 @@ async def placement_report(
     else:
         lines += _capacity_lines(capacity, nodes_with(capacity.first_full))
     etcd_zones = [record.zone for record in records if record.address in etcd_addresses]
-    zones = zone_tolerance(ring, await newest_ring(control, METADATA_RINGS), scheme, etcd_zones)
+    zones = zone_tolerance(
+        ring, await newest_ring(control, METADATA_RINGS), etcd_zones, is_reduced=is_reduced
+    )
     if zones is not None:
         lines += _zone_lines(zones)
         if unlabeled := nodes_with([m.drive for m in active if m.zone == ONE_ZONE]):
@@ -146,42 +149,43 @@ def ring_capacity(
 
 
 def zone_tolerance(
-    data: Ring, metadata: Ring | None, scheme: Scheme, etcd_zones: Sequence[Zone] = ()
+    data: Ring, metadata: Ring | None, etcd_zones: Sequence[Zone] = (), *, is_reduced: bool = False
 ) -> ZoneTolerance | None:
-    """Return what the loss of each zone would break, or None if there is only one zone. Pure.
-
-    `scheme` is that of large objects. Small objects are `scheme.m + 1` copies, which survive whenever the shards do.
-    """
-    shards = _most_slots(data.table_for(scheme.width))
-    replicas = Counter[Zone]() if metadata is None else _most_slots(metadata)
-    replicas_count = 0 if metadata is None else metadata.width
-    zones = tuple(sorted({*shards, *replicas}))
+    """Return what the loss of each zone would break, or None if there is only one zone. Pure."""
+    members = [
+        m for ring in filter(None, (data, metadata)) for m in ring.members if not m.is_draining
+    ]
+    zones = sorted({member.zone for member in members})
     if len(zones) == 1:
         return None
-    quorum = write_quorum(scheme, data.tolerance)
-    return ZoneTolerance(
-        zones=zones,
-        data=tuple(z for z in zones if shards[z] > scheme.m),
-        recent_writes=tuple(z for z in zones if quorum - shards[z] < scheme.k),
-        catalog=tuple(z for z in zones if 0 < replicas_count <= 2 * replicas[z]),
-        etcd=tuple(z for z in zones if 0 < len(etcd_zones) <= 2 * etcd_zones.count(z)),
-        new_writes=tuple(z for z in zones if not _is_writable_without(data, z)),
+
+    def breaking(quorums: Iterable[Quorum]) -> tuple[Zone, ...]:
+        distinct = {Quorum(tuple(Place(zone=p.zone) for p in q.places), q.needed) for q in quorums}
+        return tuple(z for z in zones if not all(q.without("zone", z).is_met for q in distinct))
+
+    def majority(size: int) -> Scheme:
+        return Scheme(majority_size(size), size - majority_size(size))
+
+    stored = layout_quorums(data, stored_schemes(data, is_reduced=is_reduced))
+    drives = {
+        z: Counter(m.node for m in data.members if m.zone == z and not m.is_draining) for z in zones
+    }
+    every = sum(drives.values(), Counter[NodeId]())
+    # A block with only its write quorum survives `tolerance` nodes, or as many shards.
+    recent = breaking(
+        Quorum(q.places, max(q.needed, len(q.places) - data.tolerance)) for q in stored
     )
-
-
-def _most_slots(ring: Ring) -> Counter[Zone]:
-    """Return the largest number of slots of one partition in each zone."""
-    most = Counter[Zone]()
-    for zones in {tuple(sorted(ring.members[at].zone for at in row)) for row in ring.rows()}:
-        most |= Counter(zones)
-    return most
-
-
-def _is_writable_without(ring: Ring, zone: Zone) -> bool:
-    drives = Counter(m.node for m in ring.members if not m.is_draining and m.zone != zone)
-    schemes = schemes_of(ring)
-    return can_write(
-        schemes.small if schemes.has_goal else schemes.large, drives.values(), ring.tolerance
+    etcd = Quorum(tuple(Place(zone=zone) for zone in etcd_zones), majority_size(len(etcd_zones)))
+    lost = breaking(stored)
+    return ZoneTolerance(
+        zones=tuple(zones),
+        data=lost,
+        recent_writes=tuple(
+            z for z in zones if z in lost or (z in recent and len(drives[z]) > data.tolerance)
+        ),
+        catalog=breaking(layout_quorums(metadata, [majority(metadata.width)])) if metadata else (),
+        etcd=breaking([etcd]) if etcd_zones else (),
+        new_writes=tuple(z for z in zones if not is_writable(data, (every - drives[z]).values())),
     )
 
 

@@ -9,7 +9,8 @@ from objstore.jobs.gauges import DriveGauges
 from objstore.model.names import DriveId
 from objstore.observability.health import Readiness
 from objstore.replication.data_rings import DataRings
-from objstore.replication.domains import can_write, count_by_node
+from objstore.replication.domains import count_by_node
+from objstore.replication.quorums import is_writable
 from objstore.server.backends.interface import Backend
 from objstore.storage.drive import DriveUsage
 
@@ -53,7 +54,7 @@ def space_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain:
     free = (slot for slot, one in usages.items() if one.total_bytes and not one.shortage)
     have = [*count_by_node(active.intersection(free), rings.nodes).values()]
     missing = 0
-    while not can_write(rings.scheme, [*have, *[1] * missing], rings.tolerance):
+    while not is_writable(rings.current, [*have, *[1] * missing]):
         missing += 1
     if not missing:
         full = count_by_node((slot for slot, one in usages.items() if one.shortage), rings.nodes)

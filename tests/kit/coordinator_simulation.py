@@ -8,7 +8,7 @@ the other nodes may keep a single link to it.
 Liveness: after 10 stable seconds, every node of the group can read and write each partition that has a majority of its voters in
 the group, and that stays so. The exceptions are a partition whose only voters in the group are the ends of the cut link, and
 one whose last membership change the group has lost in a disk rollback.
-Status: if `surviving` says that any node can be lost, all partitions are available 10 seconds after one is lost.
+Status: if the loss limits say that any node can be lost, all partitions are available 10 seconds after one is lost.
 Readiness: a node that can use all partitions is ready, and a node with a lasting outage reports it.
 Safety, with every write: only the coordinator writes, epochs grow, leaders hold a replica, and a healthy node keeps its
 partitions and the coordinator role.
@@ -24,14 +24,15 @@ from typing import Final
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
+from objstore.membership.voter_survey import cut_off_nodes, led_in, partition_voters, voting_group
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
-from objstore.metadata.nodes import replication_status
 from objstore.metadata.nodes.availability import FAILOVER_S
 from objstore.metadata.nodes.replication_status import ReplicationStatus
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
+from objstore.replication.quorums import Place
 from tests.kit.simulated_cluster import PARTITIONS, TICK_S, Cluster, Mirror, Node, finish
 
 __all__ = ["STEPS", "Schedule"]
@@ -351,15 +352,23 @@ class Schedule:
         asked = self.random.choice(group)
         nodes = [node for node in self.cluster.running if node in asked.linked]
         statuses = {node.name: _status(node) for node in nodes}
-        safe = replication_status.surviving(statuses, asked.map.electorate)
-        if len(safe) < PARTITIONS or not all(node.reaches_etcd for node in nodes):
+        cut_off = cut_off_nodes(statuses)
+        places = {name: Place(node=name) for name in statuses if name not in cut_off}
+        usable = {
+            replica: place for name, place in places.items() for replica in statuses[name].usable
+        }
+        groups = [partition_voters(holders, usable) for holders in led_in(statuses).values()]
+        electing = tuple(place for name, place in places.items() if name in asked.map.electorate)
+        groups.append(voting_group("coordinator", len(asked.map.electorate), electing))
+        is_safe = len(groups) > PARTITIONS and all(g.majority.limit("node") > 0 for g in groups)
+        if not is_safe or not all(node.reaches_etcd for node in nodes):
             return
         lost = self._victim(nodes)
         lost.stop()
         self._note("status allows the loss of", lost)
         self._apply()
         self._wait(STABLE_S, STABLE_TICK_S)
-        self._require([node for node in nodes if node is not lost], _ALL, "status")
+        self._require([n for n in nodes if n is not lost and n.name not in cut_off], _ALL, "status")
         self.counts["status checks"] += 1
 
     # --- safety

@@ -1,186 +1,382 @@
-"""The loss limits of the status, compared with trying every set of lost nodes, drives and zones.
+"""The claims of the status, compared with trying every set of lost nodes, drives and zones.
 
-`OBJSTORE_SEED` and `OBJSTORE_TOPOLOGIES` select other stores. Writes go through the real `BlockWrite`.
+`OBJSTORE_SEED` and `OBJSTORE_TOPOLOGIES` select other stores. The rings come from the product's ring builder, with fewer
+partitions, and writes go through the real `BlockWrite`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
-from dataclasses import replace
-from itertools import combinations, count
+from collections import Counter
+from functools import partial
+from itertools import combinations, product
 from random import Random
 
-from objstore.membership.loss_limits import Place, StoreState, Voters, loss_limits
+import msgspec
+
+from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
+from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.nodes import ABSENT, DRAINED, STORAGE, record_node
+from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, read_rings
+from objstore.cluster.tolerance import store_tolerance
+from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.membership.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.loss_limits import Voters
+from objstore.membership.redundancy import RedundancyHandler
 from objstore.model.errors import DriveUnavailable
-from objstore.model.fault_tolerance import LossLimit
+from objstore.model.objects import Extent
 from objstore.placement import Member, assign
-from objstore.replication.scheme import scheme_for, scheme_for_nodes, scheme_of_small
+from objstore.replication import data_rings, layouts
+from objstore.replication.domains import is_safe
+from objstore.replication.locations import block_id
+from objstore.replication.quorums import Place
+from objstore.replication.scheme import schemes_of
 from objstore.replication.write import BlockWrite
+from objstore.storage.offline_drive import OfflineDrive
+from tests.unit.membership.test_redundancy import Room, no_etcd_missing
 
 FIRST = int(os.environ.get("OBJSTORE_SEED", "0"))
-SEEDS = range(FIRST, FIRST + int(os.environ.get("OBJSTORE_TOPOLOGIES", "60")))
+SEEDS = range(FIRST, FIRST + int(os.environ.get("OBJSTORE_TOPOLOGIES", "50")))
+PARTITIONS = 16
+GUARANTEES = ("no_data_loss", "reads", "writes")
+KINDS = ("nodes", "drives", "zones", "drives_after_node")
+GOALS = ("", "node", "node+drive", "node+drive")
+LOSSES_MAX = 3
 
 
-def random_store(random):
-    """Return a standalone server or a cluster, with some drives offline or full and some replicas behind."""
-    is_cluster, domains = random.random() < 0.8, random.randint(3, 8)
-    tolerance = random.choice([1, 2, 2]) if domains >= 5 else 1
-    zones_count = random.randint(1, domains)
-    places, members = {}, []
-    for node in range(domains):
-        zone = f"z{random.choice([node % zones_count, random.randrange(zones_count)])}"
-        for drive in (f"d{node}.{n}" for n in range(random.choice([1, 1, 2]) if is_cluster else 1)):
-            places[drive] = Place(drive, f"n{node}", zone) if is_cluster else Place(drive)
-            members.append(Member(drive, f"n{node}", zone if is_cluster else "z"))
-    width = (scheme_for_nodes if is_cluster else scheme_for)(domains, tolerance).width
-    data = assign(members, None, partitions_count=16, width=width, version=1)
-    catalog = assign(members, None, partitions_count=8, width=2 * tolerance + 1, version=1)
-    down = random.sample(range(domains), random.choice([0, 0, 0, 1, 1, 2]))
-    online = [m.drive for m in members if int(m.node[1:]) not in down and random.random() > 0.03]
-    voters = []
-    for replicas in map(catalog.homes, range(8)):
-        up = tuple(places[drive] for drive in replicas if drive in online)
-        current = tuple(place for place in up if random.random() > 0.01)
-        voters.append(working(Voters("catalog", len(replicas), up, current)))
-    if is_cluster:
-        first = [places[f"d{node}.0"] for node in range(domains)]
-        seats = random.sample(first, random.choice([3, 5, 5]) if domains >= 5 else 3)
-        up = tuple(place for place in seats if place.drive in online)
-        voters.append(working(Voters("etcd", len(seats), up, up)))
-        up = tuple(p._replace(drive="") for node, p in enumerate(first) if node not in down)
-        voters.append(working(Voters("coordinator", domains, up, up, holds_data=False)))
-    return StoreState(
-        voters=voters,
-        rings=[replace(data, tolerance=tolerance)],
-        places=places,
-        intact=set(online),
-        writable={drive for drive in online if random.random() > 0.05},
-        is_settled=True,
-    )
+class Store:
+    """A random standalone server or cluster, and the true location of each of its blocks."""
+
+    def __init__(self, control, random):
+        self.control, self.random = control, random
+        self.is_cluster, self.is_reduced = random.random() < 0.9, random.random() < 0.1
+        self.zones_count = random.choice([1, 1, 2, 3, 7]) if self.is_cluster else 1
+        self.usual_drives = random.choice([1, 2, 3, 4, 4])
+        self.places, self.nodes, self.blocks, self.queue, self.writes = {}, {}, [], [], {}
+
+    async def build(self):
+        random = self.random
+        for _ in range(random.randint(3, 7) if self.is_cluster else 1):
+            await self.add_node(0 if self.is_cluster else random.randint(3, 12))
+        if len(self.nodes if self.is_cluster else self.places) >= 5 and random.random() < 0.3:
+            await store_tolerance(self.control, 2)
+        await data_rings.update_ring(
+            self.control, random.choice(GOALS) if self.is_cluster else None
+        )
+        if random.random() < 0.6:
+            await self.change()
+        self.rings = list((await read_rings(self.control, DATA_RINGS)).values())
+        self.ring = self.rings[-1]
+        if random.random() < 0.35:
+            await self.control.put(BALANCED_RING, b"%d" % self.ring.version)
+            self.rings = [self.ring]
+        self.place_blocks()
+        await self.fail()
+        self.voters = self.elect() if random.random() < 0.5 else []
+
+    async def add_node(self, drives_count=0):
+        random, node = self.random, f"n{len(self.nodes)}"
+        self.nodes[node] = (
+            f"z{random.choice([len(self.nodes), len(self.nodes), random.randrange(7)]) % self.zones_count}"
+        )
+        for _ in range(
+            drives_count or random.choice([self.usual_drives] * 3 + [random.randint(1, 6)])
+        ):
+            await self.add_drive(node)
+        await self.record(node, address=f"{node}:1", roles=(STORAGE,), zone=self.nodes[node])
+
+    async def add_drive(self, node):
+        drive = f"d{len(self.places)}"
+        self.places[drive] = (
+            Place(drive, node, self.nodes[node]) if self.is_cluster else Place(drive)
+        )
+        await self.control.put(
+            DRIVES + drive, msgspec.json.encode(DriveRecord(drive, "/d", node=node))
+        )
+        size = DriveCapacity(drive, self.random.choice([2, 2, 2, 1, 5]) << 40, 1)
+        await record_capacity(self.control, drive, size, is_count_complete=True)
+
+    async def record(self, node, **fields):
+        await record_node(self.control, node, partial(msgspec.structs.replace, **fields))
+
+    async def change(self):
+        random, goal = self.random, None
+        node = random.choice(sorted(self.nodes))
+        match (
+            random.choice(["drive", "node", "out", "out", "goal", "goal"])
+            if self.is_cluster
+            else "drive"
+        ):
+            case "drive":
+                await self.add_drive(node)
+            case "node":
+                await self.add_node()
+            case "out":
+                await self.record(node, out=random.choice([DRAINED, ABSENT]))
+            case "goal":
+                goal = random.choice(GOALS)
+        await data_rings.update_ring(self.control, goal)
+
+    def schemes(self, ring, *, is_reduced):
+        sizes = (1 << 10, 300 << 10, 8 << 20)
+        found = {
+            schemes_of(ring).for_size(n, is_reduced=r) for n in sizes for r in (False, is_reduced)
+        }
+        return sorted(found, key=str)
+
+    def place_blocks(self):
+        """Fill every partition of every ring. Some blocks have partly moved, and some were written while drives failed."""
+        random, is_degraded = self.random, self.random.random() < 0.4
+        for ring in self.rings:
+            for scheme, partition in product(
+                self.schemes(ring, is_reduced=self.is_reduced), range(PARTITIONS)
+            ):
+                old, new = (homes(each, scheme, partition) for each in (ring, self.ring))
+                self.blocks.append((scheme.k, set(old)))
+                mixed = [random.choice([old[n], *new[n : n + 1]]) for n in range(len(old))]
+                held = {shard: [drive] for shard, drive in enumerate(mixed)}
+                # The rebalancer records no other mixture.
+                if len(set(mixed)) == len(mixed) and is_safe(
+                    scheme, held, nodes_of(self.ring), ring.tolerance
+                ):
+                    self.blocks.append((scheme.k, set(mixed)))
+                if is_degraded and random.random() < 0.2:
+                    self.write_degraded(ring, scheme)
+        if is_degraded and random.random() < 0.5:
+            self.queue = None
+
+    def write_degraded(self, ring, scheme):
+        random, data_id = self.random, self.random.randbytes(16)
+        down = random.choice([*self.nodes, None])
+        working = {
+            d for d, place in self.places.items() if place.node != down and random.random() > 0.1
+        }
+        partition = ring.partition_for(block_id(data_id, 0, 0))
+        block = write(ring, scheme, partition, working, is_hasty=random.random() < 0.5)
+        if block.is_durable:
+            self.blocks.append(
+                (scheme.k, {send.drive for send in block.wanted() if send in block.stored()})
+            )
+            if misplaced := block.misplaced(0):
+                self.queue.append(Extent(data_id, 0, 1, 1, scheme, ring.version, misplaced))
+
+    async def fail(self):
+        random = self.random
+        down = random.sample(
+            sorted(self.nodes), random.choice([0, 0, 0, 0, 1, 1, 2]) * self.is_cluster
+        )
+        dead = random.sample(sorted(self.places), random.choice([0, 0, 0, 1, 1, 2]))
+        online = [d for d, place in self.places.items() if place.node not in down and d not in dead]
+        self.running = [node for node in self.nodes if node not in down]
+        self.intact = {drive for drive in online if random.random() > 0.01}
+        self.writable = {drive for drive in online if random.random() > 0.05}
+        self.drives = {drive: OfflineDrive(drive, "lost") for drive in self.places}
+        self.drives |= {drive: Room(100 * (drive in self.writable)) for drive in online}
+        for drive in set(online) - self.intact:
+            await mark_for_rebuild(self.control, drive)
+
+    def elect(self):
+        """Return the catalog, with some replicas behind, and in a cluster also etcd and the coordinator's electorate."""
+        random, size = self.random, 2 * self.ring.tolerance + 1
+        members = [Member(d, p.node or d, p.zone or "z") for d, p in self.places.items()]
+        catalog = assign(members, None, partitions_count=8, width=size, version=1)
+        groups = []
+        for replicas in map(catalog.homes, range(8)):
+            up = tuple(self.places[drive] for drive in replicas if drive in self.intact)
+            groups.append(
+                Voters("catalog", size, up, tuple(p for p in up if random.random() > 0.01))
+            )
+        if self.is_cluster:
+            last = {place.node: place for place in self.places.values()}
+            seats = random.sample(
+                list(last.values()), random.choice([3, 5]) if len(last) >= 5 else 3
+            )
+            up = tuple(place for place in seats if place.drive in self.intact)
+            groups.append(Voters("etcd", len(seats), up, up))
+            up = tuple(last[node]._replace(drive="") for node in self.running)
+            groups.append(Voters("coordinator", len(last), up, up, holds_data=False))
+        return [g if 2 * len(g.current) > g.size else g._replace(current=()) for g in groups]
+
+    def handler(self):
+        async def survey():
+            return Survey(self.voters, None if self.queue is None else tuple(self.queue))
+
+        domain = "nodes" if self.is_cluster else "directories"
+        return ToleranceHandler(
+            control=self.control,
+            drives=self.drives,
+            survey=survey,
+            domain=domain,
+            is_reduced=self.is_reduced,
+        )
+
+    def losses(self, kind, size):
+        """Yield each loss as the names that fail first and the names that fail afterwards, together with their drives."""
+        field = "drive" if kind == "drives_after_node" else kind[:-1]
+        names = {}
+        for place in self.places.values():
+            names.setdefault(getattr(place, field), set()).update(
+                {place.drive, getattr(place, field)}
+            )
+        firsts = (
+            [gone for _, gone in self.losses("nodes", 1)]
+            if kind == "drives_after_node"
+            else [set()]
+        )
+        for first, lost in product(firsts, combinations(names.values(), min(size, len(names)))):
+            yield first, first.union(*lost)
+
+    def keeps_data(self, gone):
+        alive = self.intact - gone
+        return all(len(drives & alive) >= needed for needed, drives in self.blocks)
+
+    def takes_data(self, gone):
+        """Nodes with the same number of usable drives are interchangeable, so each such shape is tried once."""
+        ring, schemes = self.ring, schemes_of(self.ring)
+        usable = {
+            m.drive: m.node
+            for m in ring.members
+            if not m.is_draining and m.drive in self.writable - gone
+        }
+        shape = tuple(sorted(Counter(usable.values()).values()))
+        if shape not in self.writes:
+            stored = {
+                s: write(ring, s, len(gone) % PARTITIONS, usable).is_durable
+                for s in self.schemes(ring, is_reduced=False)
+            }
+            self.writes[shape] = all(stored.values()) or (
+                schemes.has_goal and stored[schemes.small]
+            )
+        return self.writes[shape]
+
+    def broken(self, guarantee, first, gone):
+        """Return the components that fail a guarantee."""
+        has_data = self.takes_data(gone) if guarantee == "writes" else self.keeps_data(gone)
+        failing = {g.component for g in self.voters if not group_holds(g, guarantee, first, gone)}
+        return failing if has_data else failing | {"data"}
 
 
-def working(group):
-    return group if 2 * len(group.current) > group.size else group._replace(current=())
+def homes(ring, scheme, partition):
+    return ring.table_for(scheme.width).homes(partition)[: scheme.width]
 
 
-def schemes(ring):
-    return {scheme_for(ring.width), scheme_of_small(scheme_for(ring.width))}
+def nodes_of(ring):
+    return {member.drive: member.node for member in ring.members}
 
 
 def write(ring, scheme, partition, working_drives, *, is_hasty=False):
-    """Return the drives that hold a block, or None if the write fails. A hasty write stops at its quorum."""
-    homes = ring.homes(partition)[: scheme.width]
-    nodes = {member.drive: member.node for member in ring.members}
-    spares = [drive for drive in nodes if drive not in homes]
-    block = BlockWrite(scheme, homes, spares, nodes, tolerance=ring.tolerance)
+    """Write a block. A hasty write stops at its quorum."""
+    primary = homes(ring, scheme, partition)
+    spares = [m.drive for m in ring.members if not m.is_draining and m.drive not in primary]
+    block = BlockWrite(scheme, primary, spares, nodes_of(ring), tolerance=ring.tolerance)
     sends = list(block.start())
     for send in sends:
-        if block.is_lost or (is_hasty and block.is_durable):
+        if is_hasty and block.is_durable:
             break
         if send.drive in working_drives:
             block.on_stored(send)
         else:
             sends += block.on_failed(send, DriveUnavailable("lost"))
-    return (
-        [send.drive for send in block.wanted() if send in block.stored()]
-        if block.is_durable
-        else None
+    return block
+
+
+def group_holds(group, guarantee, first, gone):
+    def left(places, lost=gone):
+        return [place for place in places if lost.isdisjoint(place)]
+
+    majority = group.size // 2 + 1
+    if guarantee != "no_data_loss":
+        is_needed = gone or guarantee == "writes" or group.component == "catalog"
+        return not is_needed or len(left(group.current)) >= majority
+    # A working group stores its next entry on any online majority. Otherwise any majority may have the last one.
+    online = (
+        left(group.online, first) if len(left(group.current, first)) >= majority else group.online
     )
+    offline = [] if group.current else [None] * (group.size - len(online))
+    copies = [*combinations([*online, *offline], majority), group.current or online]
+    return not group.holds_data or all(left(filter(None, holders)) for holders in copies)
 
 
-def broken(state, guarantee, kind, lost):
-    """Return the components that fail a guarantee without the `lost` domains."""
+def check_limit(store, guarantee, kind, limit, *, is_exact):
+    def components(size):
+        return set().union(*(store.broken(guarantee, *loss) for loss in store.losses(kind, size)))
 
-    def left(places):
-        return {place for place in places if getattr(place, kind) not in lost}
-
-    ring, alive, found = state.rings[-1], {p.drive for p in left(state.places.values())}, set()
-    for scheme in schemes(ring):
-        if guarantee == "writes":
-            works = all(write(ring, scheme, p, alive & state.writable) for p in (0, 7))
-        else:
-            rows = (ring.homes(p)[: scheme.width] for p in range(ring.partitions_count))
-            works = all(len(alive & state.intact & set(row)) >= scheme.k for row in rows)
-        found |= set() if works else {"data"}
-    for group in state.voters:
-        majority = group.size // 2 + 1
-        if guarantee != "no_data_loss":
-            is_needed = lost or guarantee == "writes" or group.component == "catalog"
-            works = not is_needed or len(left(group.current)) >= majority
-        elif group.holds_data:
-            # A working group stores its next entry on any online majority. Otherwise any majority may have the last one.
-            offline = [] if group.current else [None] * (group.size - len(group.online))
-            copies = [
-                *combinations([*group.online, *offline], majority),
-                group.current or group.online,
-            ]
-            works = all(left(filter(None, holders)) for holders in copies)
-        else:
-            works = True
-        found |= set() if works else {group.component}
-    return found
+    # Larger sets of drives are too many, and only writes without any voters get that far.
+    size_max = (
+        LOSSES_MAX - 1 if kind.startswith("drives") and len(store.places) > 12 else LOSSES_MAX + 1
+    )
+    if limit.count >= 0:
+        assert not components(min(limit.count, size_max)), "the claim is too high"
+    if is_exact and limit.count < size_max:
+        assert components(limit.count + 1) == set(limit.limited_by), "the claim is not exact"
 
 
-def loss_sets(state, kind, size):
-    return combinations(sorted({getattr(place, kind) for place in state.places.values()}), size)
+async def check_store(store, seen):
+    handler = store.handler()
+    report = await handler.report()
+    is_exact = len(store.rings) == 1 and store.queue is not None
+    assert report.is_lower_bound == (len(store.rings) > 1 or store.queue != [])
+    for guarantee, kind in product(GUARANTEES, KINDS):
+        if (limit := getattr(getattr(report, guarantee), kind)) is None:
+            assert len(set(store.nodes.values())) == 1
+            continue
+        try:
+            check_limit(store, guarantee, kind, limit, is_exact=is_exact or guarantee == "writes")
+        except AssertionError as error:
+            error.add_note(f"{guarantee}, {kind}: {limit}")
+            raise
+        seen |= {(kind, limit.count), *limit.limited_by}
+    if store.is_cluster and store.voters:
+        verdicts = RedundancyHandler(handler, no_etcd_missing)
+        safety, cost = await verdicts.redundancy(), await verdicts.next_loss()
+        kept, reads, writes = (getattr(report, name).nodes.count > 0 for name in GUARANTEES)
+        assert (
+            safety.is_whole == (reads and writes and not safety.rebuilding) == (cost == "nothing")
+        )
+        assert (cost == "data") == (not kept)
+        seen.add(cost)
+    if store.ring.goal and len(store.rings) == 1 and not (store.is_reduced or store.queue != []):
+        check_notes(store, "\n".join(report.notes))
+    seen |= {
+        store.ring.goal,
+        ("several shards on a node", store.ring.widest.width > len(store.nodes), is_exact),
+    }
 
 
-def test_limits_equal_brute_force():
+def check_notes(store, notes):
+    """The notes describe the layout, so they ignore failed drives."""
+    store.intact = set(store.places)
+
+    def survives(kind, size):
+        return all(store.keeps_data(gone) for _, gone in store.losses(kind, size))
+
+    is_met = survives("drives_after_node", int(store.ring.goal == "node+drive"))
+    assert ("does not meet the goal" in notes) == (not is_met)
+    is_coded = schemes_of(store.ring).large.k > 1
+    assert ("loss of two nodes" in notes) == (is_coded and not survives("nodes", 2))
+
+
+def test_claims_are_exact_if_all_locations_are_known_and_never_too_high(tmp_path, monkeypatch):
+    for builder in (data_rings, layouts):
+        monkeypatch.setattr(builder, "DATA_PARTITIONS", PARTITIONS)
     seen = set()
-    for seed in SEEDS:
-        state = random_store(Random(seed))
-        for guarantee, limits in zip(
-            ("no_data_loss", "reads", "writes"), loss_limits(state), strict=True
-        ):
-            for kind in ("node", "drive", "zone"):
-                if (limit := getattr(limits, f"{kind}s")) is None:
-                    assert len({getattr(place, kind) for place in state.places.values()}) == 1
-                    continue
-                for size in count():
-                    failures = (
-                        broken(state, guarantee, kind, s) for s in loss_sets(state, kind, size)
-                    )
-                    if components := set().union(*failures):
-                        break
-                assert limit == LossLimit(size - 1, tuple(sorted(components))), (
-                    seed,
-                    guarantee,
-                    kind,
-                )
-                seen |= {limit.count, *components}
-    assert seen == {-1, 0, 1, 2, "catalog", "data", "etcd", "coordinator"}
 
+    async def run(seed):
+        async with SqliteControlStore(tmp_path / f"{seed}.sqlite", on_fatal=print) as control:
+            store = Store(control, Random(seed))
+            await store.build()
+            await check_store(store, seen)
 
-def test_lower_bounds_hold_for_blocks_with_handoffs_and_missing_shards():
     for seed in SEEDS:
-        random = Random(seed)
-        state = replace(random_store(random), voters=(), is_settled=False)
-        old = replace(state.rings[0], tolerance=random.choice([1, state.rings[0].tolerance]))
-        state = replace(state, rings=[old, *state.rings])
-        blocks = [
-            (
-                scheme,
-                write(
-                    old,
-                    scheme,
-                    p,
-                    {d for d in state.places if random.random() > 0.3},
-                    is_hasty=True,
-                ),
-            )
-            for scheme in sorted(schemes(old), key=str)
-            for p in range(16)
-        ]
-        limits = loss_limits(state)[0]
-        if state.intact == state.places.keys():
-            assert limits.drives.count == old.tolerance, seed
-        for kind in ("node", "drive", "zone"):
-            limit = getattr(limits, f"{kind}s")
-            for lost in loss_sets(state, kind, limit.count) if limit and limit.count >= 0 else ():
-                alive = {d for d in state.intact if getattr(state.places[d], kind) not in lost}
-                for scheme, drives in blocks:
-                    assert drives is None or len(alive & set(drives)) >= scheme.k, (
-                        seed,
-                        kind,
-                        lost,
-                    )
+        try:
+            asyncio.run(run(seed))
+        except Exception as error:
+            error.add_note(f"OBJSTORE_SEED={seed}")
+            raise
+    assert seen >= {*GOALS, "catalog", "data", "etcd", "coordinator", "nothing", "pause"}
+    assert seen >= {
+        *product(KINDS, (-1, 0, 1)),
+        *product(["several shards on a node"], [True], [False, True]),
+    }

@@ -18,10 +18,10 @@ import pytest
 from objstore.metadata.coordinator.core import Coordinator, _Candidates
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.election import TermStore
-from objstore.metadata.nodes import replication_status
 from objstore.metadata.nodes.availability import AvailabilityMonitor
 from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.host import NodeHost
+from tests.kit import coordinator_simulation
 from tests.kit.coordinator_simulation import STEPS, Schedule
 from tests.kit.simulated_cluster import prepare
 
@@ -91,7 +91,7 @@ MUTANTS = {
          "if 2 * len(reached) > len(voters) and 2 * len(report.down) < len(self._layout.electorate)"),
     ),
     "the status ignores cut links": (
-        "status", 39, (replication_status, "surviving", " or not is_reached", ""),
+        "status", 39, (coordinator_simulation, "cut_off_nodes", "return nodes", "return ()"),
     ),
     "leaders stay at the ends of a cut link": (
         "liveness", 0, (_Candidates, "_rank", "self._cuts.get(node, _NO_CUTS)", "_NO_CUTS"),

@@ -15,7 +15,6 @@ import msgspec
 
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
-from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
 from objstore.metadata.nodes.copy_sources import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
@@ -33,7 +32,6 @@ __all__ = [
     "ReplicationStatusBoard",
     "can_spare",
     "led_holders",
-    "surviving",
 ]
 
 RETRY_S: Final = 0.5
@@ -78,34 +76,6 @@ def can_spare(
     )
 
 
-def surviving(
-    statuses: Mapping[NodeId, ReplicationStatus], electorate: Collection[NodeId]
-) -> set[PartitionId]:
-    """Return the partitions that would stay available to all remaining nodes after the loss of any one node.
-
-    The remaining nodes must be able to elect a coordinator. A partition must also keep a possible leader: a voter that all
-    remaining nodes can reach, and that can itself reach a majority of the voters. Only usable replicas with all committed entries
-    count, because a replica on a new drive can be a voter before it has those entries.
-    """
-    if not all(is_quorum(statuses.keys() - {lost}, electorate) for lost in statuses):
-        return set()
-    node_ids = {replica: node for node, status in statuses.items() for replica in status.usable}
-    links = Connectivity({node: status.down for node, status in statuses.items()})
-
-    def survives(holders: Holders) -> bool:
-        nodes = [node_ids[voter] for voter in holders.complete if voter in node_ids]
-        for lost in {*nodes, NodeId("")}:  # The empty ID stands for any node without a replica.
-            left = [node for node in nodes if node != lost]
-            is_reached = any({*links.cut_from(node)} <= {lost} for node in left)
-            if 2 * len(left) <= len(holders.voters) or not is_reached:
-                return False
-        return True
-
-    return {
-        p for status in statuses.values() for p, holders in status.led.items() if survives(holders)
-    }
-
-
 class ReplicationStatusBoard:
     """Reports this node's replication status, and collects that of its peers. Use it from one event loop."""
 
@@ -130,14 +100,9 @@ class ReplicationStatusBoard:
     def electorate(self) -> Collection[NodeId]:
         return self._map.electorate
 
-    async def surviving(self, *, is_local: bool = False) -> int:
-        """Count the partitions that would stay available after the loss of any one node.
-
-        With `is_local`, count only those that this node leads.
-        """
-        statuses = await self.collect()
-        safe = surviving(statuses, self._map.electorate)
-        return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
+    @property
+    def node_id(self) -> NodeId:
+        return self._map.node_id
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
         """Wait until the catalog file of `replica` can be discarded safely. Return False on timeout.

@@ -164,15 +164,7 @@ class ClusterBackend(Backend):
         check = ClusterCheck(
             self.node, self.drives, self.rings, self.directories, peers, bucket_names, self.control
         )
-        self.redundancy = RedundancyHandler(
-            self.control,
-            self.node.replication_status,
-            self.drives,
-            is_reduced=self.settings.s3.is_reduced,
-            etcd_missing=self.etcd.missing,
-        )
         check.register(peers.router)
-        self.redundancy.register(peers.router)
         self._serve_tolerance()
         self.diagnosis.cluster_checks.append(self.changes.problems)
         self.changes.register(peers.router)
@@ -198,14 +190,14 @@ class ClusterBackend(Backend):
             is_reduced=self.settings.s3.is_reduced,
         )
         self.peers.router.register(FAULT_TOLERANCE, lambda _: self.tolerance.report())
+        self.redundancy = RedundancyHandler(self.tolerance, self.etcd.missing)
+        self.redundancy.register(self.peers.router)
 
     def admin_operations(self) -> Iterable[Operation]:
         from objstore.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
         from objstore.admin.tolerance import tolerance_operations  # noqa: PLC0415 - likewise
 
-        nodes = NodesView(
-            self.peers.views, self.changes, self.rings, self.redundancy.look, self.tolerance.report
-        )
+        nodes = NodesView(self.peers.views, self.changes, self.redundancy.next_loss)
         return [*nodes.operations(), *tolerance_operations(self.tolerance)]
 
 

@@ -21,14 +21,14 @@ from objstore.model.startup import StartupError
 from objstore.replication.data_rings import read_rings, update_ring
 from tests.unit.membership.conftest import add_node, address_of
 from tests.unit.membership.test_changes import changes
-from tests.unit.membership.test_redundancy import Room, desk
+from tests.unit.membership.test_redundancy import Room
 
 
 def handler(control, *, has_repairs=False, is_reduced=False, free_bytes=100):
     """Return the handler of a cluster in which only the data sets limits."""
 
     async def survey():
-        return Survey((), has_repairs)
+        return Survey((), None if has_repairs else ())
 
     drives = {f"d{number}": Room(free_bytes) for number in range(8)}
     return ToleranceHandler(
@@ -109,7 +109,6 @@ def test_drives_just_above_their_reserve_take_no_writes(play):
     async def scenario(control):
         full = handler(control, free_bytes=15)
         assert (await full.report()).writes.nodes == LossLimit(-1, ("data",))
-        assert not (await desk(control, 10, full.drives).look()).is_writable
         safety = Redundancy(catalogue=1, data=1, is_writable=False)
         status = ClusterStatus(nodes=(), safety=safety, fault_tolerance=await full.report())
         assert "cannot be written now" in [*status.lines()][-1]

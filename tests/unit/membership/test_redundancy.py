@@ -1,4 +1,4 @@
-"""What people are told that their store survives: never more than it does."""
+"""The verdicts on the loss of one more node: they never promise more than the cluster survives."""
 
 from __future__ import annotations
 
@@ -8,24 +8,27 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from objstore.admin.nodes import loss_by_quorums
-from objstore.cluster.nodes import DRAINED, record_node
-from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance_progress import MoveProgress
+from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.nodes import DRAINED, REMOVED, record_node
+from objstore.cluster.ring_builder import cluster_metadata_ring
+from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, newest_ring, publish_ring
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.membership.redundancy import (
-    SAFETY,
-    Redundancy,
-    RedundancyHandler,
-    line_of,
-    surviving_data,
-)
+from objstore.membership.change_risks import change_warnings
+from objstore.membership.fault_tolerance import ToleranceHandler
+from objstore.membership.redundancy import SAFETY, Redundancy, RedundancyHandler, line_of
+from objstore.membership.voter_survey import ClusterSurvey
+from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.model.errors import Unavailable
-from objstore.model.names import NodeId
-from objstore.replication.data_rings import open_rings
+from objstore.model.objects import Extent, Misplaced, Scheme
+from objstore.replication import data_rings, layouts
+from objstore.replication.data_rings import open_rings, read_rings, update_ring
+from objstore.replication.locations import located
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.router_client import RouterClient, router_with
+from tests.unit.membership.conftest import add_node
+
+ANY_ONE = "Any one machine can be lost."
 
 
 class Room:
@@ -38,90 +41,137 @@ class Room:
         return DriveUsage(1_000, self._free_bytes, 10, 0, 0, 0)
 
 
-def desk(control, surviving, drives=None, **how):
-    """The desk of a node of a cluster with ten partitions, of which some survive."""
-
-    async def count(*, is_local=False):
-        return 1 if is_local else surviving
-
-    catalogue = SimpleNamespace(partitions_count=10, surviving=count)
-    return RedundancyHandler(control, catalogue, drives or {}, **how)
+async def no_etcd_missing():
+    return ()
 
 
-def test_the_catalogue_is_as_safe_as_its_replicas(play):
-    """An older node asks each for its own part, and adds that up."""
+class Cluster:
+    """The handlers of node n0, which leads every partition. Tests change what the other nodes and the catalog report."""
+
+    def __init__(self, control, nodes_count, *, is_reduced=False):
+        self.control, self.node_id, self.queue, self.lagging = control, "n0", [], set()
+        self.electorate = [f"n{number}" for number in range(nodes_count)]
+        self.drives = {f"d{number}": Room() for number in range(nodes_count)}
+        self.cut = dict.fromkeys(self.electorate, ())
+        survey = ClusterSurvey(control, self, self, [], self.etcd_members)
+        self.tolerance = ToleranceHandler(
+            control=control,
+            drives=self.drives,
+            survey=survey.run,
+            domain="nodes",
+            is_reduced=is_reduced,
+        )
+        self.verdicts = RedundancyHandler(self.tolerance, no_etcd_missing)
+
+    async def collect(self):
+        build = partial(cluster_metadata_ring, self.control, listed_count=len(self.cut))
+        if (ring := await newest_ring(self.control, METADATA_RINGS)) is None:
+            (ring,) = (await publish_ring(self.control, METADATA_RINGS, build)).values()
+        homes = {p: ring.homes(p) for p in range(ring.partitions_count)}
+        led = {p: Holders(on, on[p in self.lagging :]) for p, on in homes.items()}
+        return {
+            node: ReplicationStatus((f"d{node[1:]}",), led if node == "n0" else {}, down)
+            for node, down in self.cut.items()
+        }
+
+    async def etcd_members(self):
+        return {}
+
+    async def repairs(self, *, limit):
+        return [(0, SimpleNamespace(extent=extent)) for extent in self.queue[:limit]]
+
+    async def add_drives(self, count, goal):
+        """Give each node more drives, which hold no catalog replicas, and convert the data."""
+        await self.collect()
+        for node in self.electorate:
+            for drive in (f"{node}.{number}" for number in range(count)):
+                await self.control.put(
+                    DRIVES + drive, msgspec.json.encode(DriveRecord(drive, "/d", node=node))
+                )
+                self.drives[drive] = Room()
+        await update_ring(self.control, goal)
+        return await self.balance()
+
+    async def balance(self):
+        rings = await read_rings(self.control)
+        await self.control.put(BALANCED_RING, b"%d" % rings.version)
+        return rings
+
+    def lose(self, drive):
+        self.drives[drive] = OfflineDrive(drive, "broken")
+
+    async def verdict(self):
+        return line_of(await self.verdicts.redundancy()), await self.verdicts.next_loss()
+
+
+@pytest.fixture(autouse=True)
+def _few_partitions(monkeypatch):
+    for builder in (data_rings, layouts):
+        monkeypatch.setattr(builder, "DATA_PARTITIONS", 64)
+
+
+def test_a_lagging_replica_lowers_the_share_of_the_catalog(play):
+    """An older node calls each leader for its own part, and adds that up."""
 
     async def scenario(control):
-        node = RouterClient(router_with(desk(control, 9).register))
-        assert (await SAFETY.call(node, None)).catalogue == 0.9
-        assert await node.call("catalogue.surviving", deadline_s=1) == b"1"
+        cluster = Cluster(control, 3)
+        node = RouterClient(router_with(cluster.verdicts.register))
+        assert await node.call("catalogue.surviving", deadline_s=1) == b"256"
+        cluster.lagging = set(range(64))
+        assert (await SAFETY.call(node, None)).catalogue == 0.75
+        assert await node.call("catalogue.surviving", deadline_s=1) == b"192"
 
     play(scenario, 3)
 
 
 @pytest.mark.parametrize(
-    ("progress", "data"),
+    ("nodes_count", "words", "cost"),
     [
-        (None, 0.0),
-        ({"ring_version": 1, "urgency": "tidy"}, 0.0),
-        ({"urgency": "last", "partitions_done": 3}, 0.3),
-        ({"urgency": "tidy", "partitions_done": 3}, 1.0),
+        (1, "only one node stores data", "data"),
+        (2, "needs both data nodes", "pause"),
+        (3, ANY_ONE, "nothing"),
     ],
 )
-def test_data_is_safe_when_what_the_next_loss_would_take_has_moved(progress, data):
-    """That goes first; what follows is about order and room, and may take hours."""
-    said = {"ring_version": 2, "partitions": 10} | (progress or {})
-    assert surviving_data(2, progress and MoveProgress(**said)) == data
-
-
-def test_one_machine_alone_is_not_safe(play):
-    """However many drives it has."""
-
+def test_healthy_clusters(play, nodes_count, words, cost):
     async def scenario(control):
-        assert (await desk(control, 0).look()).data == 0
+        line, found = await Cluster(control, nodes_count).verdict()
+        assert (words in line, found) == (True, cost)
 
-    play(scenario, 1)
+    play(scenario, nodes_count)
 
 
-@pytest.mark.parametrize(("lost", "is_safe"), [(0, True), (1, False)])
-def test_a_drive_out_of_service_and_a_machine_more_are_too_much(play, lost, is_safe):
-    """Whoever restarts machines one by one would stop all uploads."""
-
+@pytest.mark.parametrize("fault", ["cut link", "offline node", "small electorate"])
+def test_the_catalog_needs_three_connected_nodes_and_a_coordinator(play, fault):
     async def scenario(control):
-        ring = (await read_rings(control, DATA_RINGS))[1]
-        slots = [member.drive for member in ring.members]
-        drives = dict.fromkeys(slots[lost:], Room())
-        drives |= {slot: OfflineDrive(slot, "broken") for slot in slots[:lost]}
-        safety = await desk(control, 10, drives=drives).look()
-        assert safety.is_writable == is_safe
-        assert (
-            "cannot be written" in line_of(Redundancy(catalogue=1, data=1, is_writable=is_safe))
-        ) != is_safe
+        cluster = Cluster(control, 3)
+        await cluster.collect()
+        if fault == "cut link":
+            cluster.cut["n1"] = ("n2",)
+        elif fault == "offline node":
+            del cluster.cut["n2"]
+            cluster.lose("d2")
+        else:
+            cluster.electorate.append("n3")
+        line, cost = await cluster.verdict()
+        assert ("only 0% of the catalog" in line, cost) == (True, "pause")
 
     play(scenario, 3)
 
 
-def test_a_full_machine_takes_no_uploads(play):
-    """The others need each other for each new object, and nothing tells that but this."""
-
+@pytest.mark.parametrize("fault", ["offline", "full", "drained"])
+def test_two_usable_nodes_need_each_other_for_uploads(play, fault):
     async def scenario(control):
-        drives = {slot: Room() for slot in map("d{}".format, range(3))}
-        assert (await desk(control, 10, drives=drives).look()).is_writable
-        drives["d1"] = Room(free_bytes=0)
-        assert not (await desk(control, 10, drives=drives).look()).is_writable
-
-    play(scenario, 3)
-
-
-def test_a_drained_machine_takes_no_uploads(play):
-    """Two are left then, and need each other for each new object."""
-
-    async def scenario(control):
-        drain = partial(msgspec.structs.replace, out=DRAINED)
-        await record_node(control, NodeId("n0"), drain)
-        await open_rings(control, ())
-        drives = {slot: Room() for slot in map("d{}".format, range(3))}
-        assert not (await desk(control, 10, drives=drives).look()).is_writable
+        cluster = Cluster(control, 3)
+        await cluster.collect()
+        if fault == "offline":
+            cluster.lose("d1")
+        elif fault == "full":
+            cluster.drives["d1"] = Room(free_bytes=0)
+        else:
+            await record_node(control, "n1", partial(msgspec.structs.replace, out=DRAINED))
+            await open_rings(control, ())
+        line, cost = await cluster.verdict()
+        assert ("large objects cannot be written" in line, cost) == (True, "writes")
 
     play(scenario, 3)
 
@@ -136,30 +186,23 @@ def test_a_drained_machine_takes_no_uploads(play):
         (True, "The cluster cannot tolerate the loss of a node"),
     ],
 )
-def test_after_a_loss_nobody_is_told_that_reduced_data_survives_one_more(play, is_reduced, words):
-    """Others have a copy to spare then; where they are the rule, the answer is no."""
-
+def test_reduced_data_does_not_survive_a_second_loss(play, is_reduced, words):
     async def scenario(control):
-        ring = (await read_rings(control, DATA_RINGS))[1]
-        slots = [member.drive for member in ring.members]
-        drives = dict.fromkeys(slots, Room())
-        whole = await desk(control, 10, drives=drives, is_reduced=is_reduced).look()
-        assert line_of(whole) == "Any one machine can be lost."
-        drives[slots[0]] = OfflineDrive(slots[0], "broken")
-        line = line_of(await desk(control, 10, drives=drives, is_reduced=is_reduced).look())
-        assert line.startswith(words)
+        cluster = Cluster(control, 4, is_reduced=is_reduced)
+        assert await cluster.verdict() == (ANY_ONE, "nothing")
+        cluster.lose("d0")
+        assert (await cluster.verdict())[0].startswith(words)
 
     play(scenario, 4)
 
 
 def test_a_little_less_than_all_is_not_all():
-    """Somebody switches a machine off because of this line."""
+    """An operator switches a machine off because of this line."""
     assert "99% of the catalog" in line_of(Redundancy(catalogue=0.999, data=1))
-    assert line_of(Redundancy(catalogue=1, data=1)) == "Any one machine can be lost."
+    assert line_of(Redundancy(catalogue=1, data=1)) == ANY_ONE
 
 
 def test_the_loss_of_a_machine_is_too_much_where_etcd_lacks_one_already():
-    """Everything has its copies, and yet nobody could be named to go on with what the lost machine led."""
     safety = Redundancy(catalogue=1, data=1, etcd_missing=("10.0.0.2:9002",))
     assert not safety.is_whole
     assert "etcd is not running on 10.0.0.2:9002" in line_of(safety)
@@ -169,13 +212,12 @@ def test_no_node_can_be_lost_while_a_drive_is_rebuilt(play):
     """An operator who replaces one drive after the other would otherwise destroy the last copies."""
 
     async def scenario(control):
-        drives = {slot: Room() for slot in map("d{}".format, range(3))}
+        cluster = Cluster(control, 3)
         await mark_for_rebuild(control, "a slot that left the ring")
-        assert (await desk(control, 10, drives=drives).look()).is_whole
+        assert await cluster.verdict() == (ANY_ONE, "nothing")
         await mark_for_rebuild(control, "d1")
-        safety = await desk(control, 10, drives=drives).look()
-        assert "a drive of 10.0.0.1:1 is being rebuilt" in line_of(safety)
-        assert loss_by_quorums(safety) == "data"
+        line, cost = await cluster.verdict()
+        assert ("a drive of 10.0.0.1:1 is being rebuilt" in line, cost) == (True, "pause")
 
     play(scenario, 3)
 
@@ -185,15 +227,83 @@ def test_no_node_can_be_lost_while_etcd_accepts_no_writes(play, monkeypatch):
         raise Unavailable("etcd is full")
 
     async def scenario(control):
-        drives = {slot: Room() for slot in map("d{}".format, range(3))}
+        cluster = Cluster(control, 3)
+        await cluster.collect()
         before = await control.revision()
-        assert loss_by_quorums(await desk(control, 10, drives=drives).look()) == "nothing"
+        assert await cluster.verdict() == (ANY_ONE, "nothing")
         assert await control.revision() == before
         monkeypatch.setattr(control, "put", full)
-        safety = await desk(control, 10, drives=drives).look()
-        assert line_of(safety).endswith(
-            "failover needs etcd, which accepts no writes: etcd is full"
-        )
-        assert loss_by_quorums(safety) == "pause"
+        line, cost = await cluster.verdict()
+        assert line.endswith("failover needs etcd, which accepts no writes: etcd is full")
+        assert cost == "pause"
 
     play(scenario, 3)
+
+
+def test_data_of_a_single_node_depends_on_it_until_the_rebalance_has_finished(play):
+    async def scenario(control):
+        await open_rings(control, [await add_node(control, number) for number in (1, 2)])
+        cluster = Cluster(control, 3)
+        line, cost = await cluster.verdict()
+        assert ("until the rebalance" in line, cost) == (True, "data")
+        await cluster.balance()
+        assert await cluster.verdict() == (ANY_ONE, "nothing")
+
+    play(scenario, 1)
+
+
+@pytest.mark.parametrize("nodes_count", [3, 4])
+def test_coded_data_survives_a_node_and_then_a_drive(play, nodes_count):
+    async def scenario(control):
+        cluster = Cluster(control, nodes_count)
+        await cluster.add_drives(3, "node+drive")
+        assert await cluster.verdict() == (ANY_ONE, "nothing")
+        report = await cluster.tolerance.report()
+        heading, columns, kept, reads, _, note = report.lines()
+        assert heading.startswith("Tolerance 1, data node+drive. Losses that are survived now")
+        assert columns.endswith("DRIVES AFTER A NODE")
+        assert (kept.endswith("  1 (catalog, data)"), reads.endswith("  0 (catalog)")) == (
+            True,
+            True,
+        )
+        assert note == "Erasure-coded data does not survive the loss of two nodes."
+
+    play(scenario, nodes_count)
+
+
+def test_a_dead_drive_and_a_short_repair_queue_leave_a_node_to_spare(play):
+    async def scenario(control):
+        cluster = Cluster(control, 4)
+        rings = await cluster.add_drives(3, "node+drive")
+        extent = Extent(bytes(16), 0, 1, 1, Scheme(8, 4), rings.version)
+        homes = located(rings, extent, 0)
+        cluster.lose(dead := next(drive for drive in homes if "." in drive))
+
+        async def nodes_survived(missing, times=1):
+            misplaced = (Misplaced(0, homes.index(missing), None),)
+            cluster.queue = [msgspec.structs.replace(extent, misplaced=misplaced)] * times
+            return (await cluster.tolerance.report()).no_data_loss.nodes.count
+
+        assert await nodes_survived(dead) == 1
+        assert await nodes_survived(next(drive for drive in homes if drive != dead)) == 0
+        assert await nodes_survived(dead, times=1000) == 0
+
+    play(scenario, 4)
+
+
+def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
+    async def scenario(control):
+        cluster = Cluster(control, 4)
+        before = (await cluster.add_drives(3, "node+drive")).current
+        await record_node(control, "n3", partial(msgspec.structs.replace, out=REMOVED))
+        await update_ring(control)
+        (warning,) = change_warnings(before, (await cluster.balance()).current, {})
+        assert "after the loss of a node, data survives 0 further drives instead of 1" in warning
+        assert (
+            "`objstore-node tolerance --survive node+drive`"
+            in (await cluster.tolerance.report()).notes[0]
+        )
+        await cluster.tolerance.choose(None, "node+drive")
+        assert "does not meet" not in "".join((await cluster.tolerance.report()).notes)
+
+    play(scenario, 4)

@@ -28,7 +28,7 @@ def survey(control, *, unreported=(), down=()):
     async def nothing(**_):
         return {}
 
-    replication = SimpleNamespace(collect=collect, electorate={"n0", "n1", "n2"})
+    replication = SimpleNamespace(collect=collect, node_id="n0", electorate={"n0", "n1", "n2"})
     return ClusterSurvey(control, SimpleNamespace(repairs=nothing), replication, [], nothing).run()
 
 
@@ -37,7 +37,7 @@ def test_a_leadership_transfer_is_not_reported_as_a_failure(play):
         await publish_ring(
             control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed_count=3)
         )
-        assert await survey(control, unreported=[7, 8]) == await survey(control)
+        assert (await survey(control, unreported=[7, 8])).voters == (await survey(control)).voters
 
     play(scenario, 3)
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
-from objstore.model.objects import Scheme
+from objstore.placement import ONE_ZONE, Member, assign
+from objstore.replication.data_rings import DataRings
 from objstore.server.space import space_notice
 from objstore.storage.drive import DriveUsage
 
@@ -33,7 +32,6 @@ USAGES = {
 )
 def test_notice_names_the_cause_and_what_uploads_lack(drives, cause):
     usages = {str(number): USAGES[kind] for number, kind in enumerate(drives)}
-    members = [SimpleNamespace(drive=slot, is_draining=False) for slot in usages]
-    ring = SimpleNamespace(members=members)
-    rings = SimpleNamespace(current=ring, nodes={}, scheme=Scheme(1, 2), tolerance=1)
+    members = [Member(slot, slot, ONE_ZONE) for slot in usages]
+    rings = DataRings({1: assign(members, None, partitions_count=4, width=3, version=1)})
     assert space_notice(usages, rings, "nodes").partition(":")[0] == cause

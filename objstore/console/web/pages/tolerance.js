@@ -7,15 +7,15 @@ import { useRepeated } from "../state/repeated.js";
 import { t } from "../texts.js";
 
 /** @typedef {{count: number, limited_by: ("catalog" | "data" | "etcd" | "coordinator" | "control store")[]}} LossLimit */
-/** @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null}} LossLimits */
+/** @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null, drives_after_node: LossLimit | null}} LossLimits */
 /**
  * @typedef {{tolerance: number, no_data_loss: LossLimits, reads: LossLimits, writes: LossLimits,
- *   is_lower_bound: boolean, notes: string[]}} FaultTolerance
+ *   is_lower_bound: boolean, notes: string[], data: string | null}} FaultTolerance
  */
 
 const LOOK_MS = 10_000;
 const GUARANTEES = /** @type {const} */ (["no_data_loss", "reads", "writes"]);
-const KINDS = /** @type {const} */ (["nodes", "drives", "zones"]);
+const KINDS = /** @type {const} */ (["nodes", "drives", "zones", "drives_after_node"]);
 
 export function Tolerance() {
   const { data, error, reload } = useLoaded(
@@ -27,6 +27,7 @@ export function Tolerance() {
   if (!data || error) return null;
   const kinds = KINDS.filter((kind) => data.reads[kind]);
   const title = t(data.is_lower_bound ? "tolerance.at-least" : "tolerance.title");
+  const goal = data.data ? [t("tolerance.goal", { goal: data.data })] : [];
   return h(
     "section",
     { class: "tolerance" },
@@ -41,7 +42,9 @@ export function Tolerance() {
         h(
           "tr",
           null,
-          /** @type {const} */ (["guarantee", ...kinds]).map((name) => h("th", { scope: "col" }, t(`tolerance.${name}`))),
+          /** @type {const} */ (["guarantee", ...kinds]).map((name) =>
+            h("th", { scope: "col" }, t(`tolerance.${name === "drives_after_node" ? "after-node" : name}`)),
+          ),
         ),
       ),
       h(
@@ -52,18 +55,21 @@ export function Tolerance() {
             "tr",
             null,
             h("th", { scope: "row" }, t(`tolerance.${name === "no_data_loss" ? "no-data-loss" : name}`)),
-            kinds.map((kind) => h("td", null, limitWords(data[name][kind]))),
+            kinds.map((kind) => h("td", null, limitWords(data[name][kind], kind === "drives_after_node" ? "–" : t("tolerance.failing")))),
           ),
         ),
       ),
     ),
-    h("p", { class: "quiet" }, [t("tolerance.chosen", { count: data.tolerance }), ...data.notes].join(" ")),
+    h("p", { class: "quiet" }, [t("tolerance.chosen", { count: data.tolerance }), ...goal, ...data.notes].join(" ")),
   );
 }
 
-/** @param {LossLimit | null} limit */
-function limitWords(limit) {
+/**
+ * @param {LossLimit | null} limit
+ * @param {string} negative the text for -1
+ */
+function limitWords(limit, negative) {
   if (!limit) return "";
   const components = limit.limited_by.map((name) => t(`tolerance.by.${name === "control store" ? "control-store" : name}`));
-  return `${limit.count < 0 ? t("tolerance.failing") : limit.count} (${components.join(", ")})`;
+  return `${limit.count < 0 ? negative : limit.count} (${components.join(", ")})`;
 }
