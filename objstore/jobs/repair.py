@@ -285,4 +285,7 @@ class Repairer(Job):
         except OperationAborted:
             return new  # The extent was moved meanwhile, and its queue entry is current.
         data.report_replaced(new, lives)
+        # After an outage, handoff copies can be a third of the data. While a ring changes, they are left to the sweep.
+        if extent.marks and extent.ring_version == data.locations.version:
+            await data.leave(extent, new)
         return new

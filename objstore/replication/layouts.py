@@ -30,7 +30,7 @@ _WIDTH_MAX: Final = 12
 _NODE_SHARDS_MAX: Final = 3
 """A node with four drives then has one left to take the shard of a failed drive or node."""
 _MEDIUM_WIDTH_MAX: Final = 6
-_NEARLY: Final = Fraction(97, 100)
+_NEARLY: Final = Fraction(98, 100)
 """A narrower code is preferred if it gives this much of the best capacity."""
 
 
