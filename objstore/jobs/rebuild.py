@@ -173,9 +173,8 @@ class Rebuilder(HealingJob):
     ) -> Failure | None:
         block, places = located_block
         try:
-            for slot in (slot for slot in goal.drives if slot in places):
-                left = await self._data.repair(extent, block, expected=slot)
-                if any(places[item.shard] == slot != item.drive for item in left):
+            for item in await self._data.repair(extent, block, expected=goal.drives.keys()):
+                if (slot := places[item.shard]) in goal.drives and slot != item.drive:
                     return Failure(f"a rebuilt shard could not be written to drive {slot}")
         except UnreadableData as error:
             return Failure(f"block {block}: {error.message}", Verdict.LOST)

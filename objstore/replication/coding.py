@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Final, TypeVar
 
 from objstore.machine import ThreadPool
 from objstore.model.errors import UnreadableData, check
+from objstore.model.limits import MIB
 from objstore.model.objects import Scheme
 from objstore.replication import isal
 from objstore.storage.aligned import ALIGNMENT_BYTES
@@ -24,7 +25,7 @@ from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX, Buffer
 
 __all__ = [
     "block_bytes_max",
-    "decode",
+    "block_size_for",
     "encode",
     "has_code",
     "in_coding_thread",
@@ -35,6 +36,9 @@ __all__ = [
 
 T = TypeVar("T")
 
+_NARROW_K_MAX: Final = 4
+_STRETCHED_BLOCKS_MAX: Final = 4
+"""In a longer body, one short block costs too little to matter."""
 _THREADS: Final = ThreadPool(40, thread_name_prefix="coding")
 """Separate from the event loop's default pool, whose threads a hung drive can block."""
 
@@ -64,12 +68,33 @@ def block_bytes_max(scheme: Scheme) -> int:
     return 1 << ((scheme.k * SHARD_PAYLOAD_BYTES_MAX).bit_length() - 1)
 
 
+def block_size_for(scheme: Scheme, setting: int, size: int | None = None) -> int:
+    """Return the block size of a body, given the `block_bytes` setting and the body's size if it is known.
+
+    Each shard costs a file, a sync and often a request. So the blocks of a wide code grow until its shards are as large as those
+    of 4+2, up to 1 MiB. They grow by up to half again if that saves a body a short last block.
+    """
+    # The setting was checked at the start, but only for the scheme that large objects had then.
+    usual = min(setting, block_bytes_max(scheme))
+    wide = scheme.k * min(setting // _NARROW_K_MAX, MIB)
+    if wide <= usual:
+        return usual
+    count, rest = divmod(size or 0, wide)
+    if not (0 < count <= _STRETCHED_BLOCKS_MAX and rest <= wide // 2):
+        return wide
+    unit = scheme.k * ALIGNMENT_BYTES
+    return wide + -(-rest // (count * unit)) * unit
+
+
 def shard_bytes(scheme: Scheme, block_bytes: int) -> int:
     return -(-block_bytes // scheme.k)
 
 
 def encode(
-    scheme: Scheme, block: Buffer, take: Callable[[int], Buffer] = bytearray
+    scheme: Scheme,
+    block: Buffer,
+    take: Callable[[int], Buffer] = bytearray,
+    remote: Container[int] = (),
 ) -> list[Buffer]:
     """Return the payloads of all shards in order.
 
@@ -78,20 +103,9 @@ def encode(
     check(len(block) > 0, "a block has at least one byte")
     if scheme.k == 1:
         return [block] * scheme.width
-    data = _data_shards(scheme, memoryview(block), take)
+    data = _data_shards(scheme, memoryview(block), take, remote)
     sources, parity = tuple(range(scheme.k)), tuple(range(scheme.k, scheme.width))
     return [*data, *isal.combine(scheme, sources, parity, data, take)]
-
-
-def decode(scheme: Scheme, payloads: Mapping[int, Buffer], block_bytes: int) -> Buffer:
-    """Return the block from any k shards; raises `UnreadableData` when there are fewer."""
-    if scheme.k == 1:
-        return _any_copy(payloads)
-    missing = [index for index in range(scheme.k) if index not in payloads]
-    shards = dict(payloads)
-    shards.update(rebuild(scheme, payloads, missing))
-    block = b"".join(shards[index] for index in range(scheme.k))
-    return block if len(block) == block_bytes else memoryview(block)[:block_bytes]
 
 
 def rebuild(
@@ -121,16 +135,19 @@ def rebuild(
     )
 
 
-def _data_shards(scheme: Scheme, block: memoryview, take: Callable[[int], Buffer]) -> list[Buffer]:
+def _data_shards(
+    scheme: Scheme, block: memoryview, take: Callable[[int], Buffer], remote: Container[int]
+) -> list[Buffer]:
     """Split a block into k shards of one length.
 
     A shard is copied if it needs padding or begins inside a page. The copy allows a direct write, which saves more than it costs.
+    A `remote` shard need not be aligned, because its receiver aligns it.
     """
     size = shard_bytes(scheme, len(block))
     shards: list[Buffer] = []
     for start in range(0, scheme.k * size, size):
         shard = block[start : start + size]
-        if len(shard) < size or start % ALIGNMENT_BYTES:
+        if len(shard) < size or (start % ALIGNMENT_BYTES and len(shards) not in remote):
             copy = memoryview(take(size))
             copy[: len(shard)] = shard
             copy[len(shard) :] = bytes(size - len(shard))

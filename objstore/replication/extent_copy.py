@@ -39,7 +39,7 @@ async def copy_extent(
 
 async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
     """Return the extent that `copy_extent` writes if it gets this scheme and all primary drives."""
-    upload = Upload(data.blank(data_id, old.part, scheme), await _source(data, old))
+    upload = Upload(data.blank(data_id, old.part, scheme, old.size), await _source(data, old))
     upload.size = old.size
     return upload.extent()
 

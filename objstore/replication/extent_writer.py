@@ -34,6 +34,7 @@ from objstore.replication.locations import (
     located,
     shard_ids,
 )
+from objstore.replication.remote_drive import RemoteDrive
 from objstore.replication.upload import CopySource, Upload
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
@@ -136,13 +137,14 @@ class ExtentWriter:
 
     async def _write_block(self, upload: Upload, block: int, data: Buffer) -> tuple[Misplaced, ...]:
         extent = upload.blank
-        make = partial(_make_shards, extent, block, data)
+        name = block_id(extent.data_id, extent.part, block)
+        homes = self._homes.homes(name, extent.ring_version, extent.scheme.width)
+        remote = {n for n, at in enumerate(homes) if isinstance(self._drives.get(at), RemoteDrive)}
+        make = partial(_make_shards, extent, block, data, remote)
         if extent.scheme.k > 1 and len(data) >= CODING_THREAD_BYTES_MIN:
             shards = await in_coding_thread(make)
         else:
             shards = make()
-        name = block_id(extent.data_id, extent.part, block)
-        homes = self._homes.homes(name, extent.ring_version, extent.scheme.width)
         leaving = self._homes.leaving
         spares = [d for d in handoff_drives(self._drives, homes, name) if d not in leaving]
         return await self._writer.write(
@@ -224,9 +226,9 @@ def replaced_shards(
     return [(shard, place) for shard, place in places if place is not None and place in slots]
 
 
-def _make_shards(extent: Extent, block: int, data: Buffer) -> list[NewShard]:
+def _make_shards(extent: Extent, block: int, data: Buffer, remote: set[int]) -> list[NewShard]:
     scheme = extent.scheme
-    payloads = encode(scheme, data, BUFFERS.take)
+    payloads = encode(scheme, data, BUFFERS.take, remote)
     checksum = xxhash.xxh3_64_digest(data) if scheme.k > 1 else bytes(8)
     return [
         NewShard(ShardHeader(shard_id, scheme, len(data), len(payload), checksum), payload)

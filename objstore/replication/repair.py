@@ -11,8 +11,8 @@ different place. If that fails too, nothing is written, and the damaged data is 
 A drive rebuild and a shard migration know which shards to write, so they first try a fast path. It reads the headers of those
 shards and the data of k sources, or of the one shard that moves. If anything is damaged, the full repair follows.
 
-A drive rebuild changes no records: the drive's shards are written to that drive only, including those that it holds as a handoff
-drive. Like an upload, it does not read them back.
+A drive rebuild changes no records: each shard is written to its recorded drive only, even if that is a handoff drive. It reads
+the sources of a block once for all drives that are being rebuilt. Like an upload, it does not read them back.
 
 When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine. Each name of shared data is
 repaired separately, and the drive joins them in one file again (`objstore.storage.origins`).
@@ -25,7 +25,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-import msgspec
 import xxhash
 
 from objstore.model.errors import (
@@ -37,13 +36,13 @@ from objstore.model.errors import (
     Unavailable,
     UnknownFormat,
     UnreadableData,
-    check,
 )
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.block_reader import absent_shard_error
-from objstore.replication.coding import decode, encode, in_coding_thread, rebuild
+from objstore.replication.coding import in_coding_thread, rebuild
 from objstore.replication.domains import count_by_node, count_by_zone, is_safe, node_of
+from objstore.replication.hedged_read import Sources, read_enough
 from objstore.replication.locations import (
     Drives,
     ShardLocations,
@@ -52,7 +51,7 @@ from objstore.replication.locations import (
     located,
     shard_ids,
 )
-from objstore.storage import Buffer, Drive, NewShard, ShardHeader
+from objstore.storage import BUFFERS, Buffer, Drive, NewShard, ShardHeader
 from objstore.storage.format import CHUNK_BYTES
 from objstore.tasks import gather
 
@@ -60,6 +59,8 @@ __all__ = ["BLOCKS_AT_ONCE", "BlockRepair"]
 
 BLOCKS_AT_ONCE: Final = 3
 """The blocks of one extent that a rebuild or a migration has in flight."""
+_SLOW_S: Final = 10.0
+"""After this time, further shards stand in for the sources that have not responded."""
 
 
 class BlockRepair:
@@ -80,8 +81,8 @@ class BlockRepair:
         self._block = block
         self._drives = drives
         self._lost_drives = lost_drives
-        self._expected: DriveId | None = None
-        """The only drive to write to, during a drive rebuild; otherwise None."""
+        self._expected: frozenset[DriveId] = frozenset()
+        """The only drives to write to, during a drive rebuild; otherwise empty."""
         self._name = block_id(extent.data_id, extent.part, block)
         width = extent.scheme.width
         self._homes = tuple(homes.homes(self._name, extent.ring_version, width))
@@ -92,64 +93,66 @@ class BlockRepair:
         self._leaving = homes.leaving
 
     async def run(
-        self, expected: DriveId | None = None, *, is_migration: bool = False
+        self, expected: frozenset[DriveId] = frozenset(), *, is_migration: bool = False
     ) -> tuple[Misplaced, ...]:
         """Repair the block and return its misplaced shards. `DataStore.repair` describes the errors."""
         self._expected = expected
-        if expected is not None or is_migration:
+        if expected or is_migration:
             with suppress(Corrupt, Unavailable):
                 await self._run_fast_path()
                 return self._misplaced()
         states = await gather(map(self._examine, range(self._extent.scheme.width)))
         good = {shard: one for shard, one in enumerate(states) if isinstance(one, ShardHeader)}
         wanted = [shard for shard, state in enumerate(states) if self._needs_write(shard, state)]
-        if wanted and len(good) < self._extent.scheme.k:
+        if good.keys() >= set(wanted):
+            await self._copy(wanted, good)
+        elif len(good) < self._extent.scheme.k:
             await self._write(wanted, good, *await self._salvage(states))
-        elif wanted:
-            await self._write(wanted, good, *await self._fetch_block(good))
+        else:
+            await self._write(wanted, good, *await self._fetch_block(list(good), good))
         for shard, state in enumerate(states):
-            is_expected = expected is not None and self._places[shard] == expected
-            if is_expected and isinstance(state, Unavailable):
+            if self._places[shard] in expected and isinstance(state, Unavailable):
                 raise state
         return self._misplaced()
 
     async def _run_fast_path(self) -> None:
-        """Write the shards that belong on the expected drive, or that have to move. It raises before it writes anything."""
-        states = {
-            shard: await self._examine(shard, is_header_enough=True)
+        """Write the shards that belong on the expected drives, or that have to move. It raises before it writes anything."""
+        due = [
+            shard
             for shard, place in enumerate(self._places)
-            if (place == self._expected if self._expected else place != self._home(shard))
-        }
-        if self._expected and any(isinstance(one, Unavailable) for one in states.values()):
-            raise DriveUnavailable("the drive cannot be checked", drive=self._expected)
+            if (place in self._expected if self._expected else place != self._home(shard))
+        ]
+        headers = await gather(self._examine(shard, is_header_enough=True) for shard in due)
+        states = dict(zip(due, headers, strict=True))
+        if self._expected and any(isinstance(one, Unavailable) for one in headers):
+            raise DriveUnavailable("a drive cannot be checked")
         good = {shard: one for shard, one in states.items() if isinstance(one, ShardHeader)}
-        wanted = [shard for shard, state in states.items() if self._needs_write(shard, state)]
-        if all(isinstance(states[s], ShardMissing) for s in wanted) and await self._link(wanted):
-            return
+        wanted = [
+            shard
+            for shard, state in states.items()
+            if self._needs_write(shard, state)
+            and not (isinstance(state, ShardMissing) and await self._link(shard))
+        ]
         if good.keys() >= set(wanted):
-            payloads = {shard: await self._fetch(shard, good[shard]) for shard in wanted}
-            for shard in self._in_safe_order(wanted, good):
-                new = NewShard(good[shard], payloads[shard])
-                await self._place(shard, new, self._candidates(shard, is_good=True))
-            return
-        needed = self._extent.scheme.k
-        others = self._nearest([s for s in range(len(self._places)) if s not in states])
-        while len(good) < needed:
-            if not others:
-                raise UnreadableData("too few shards are intact")
-            batch, others = others[: needed - len(good)], others[needed - len(good) :]
-            headers = await gather(self._examine(s, is_header_enough=True) for s in batch)
-            found = zip(batch, headers, strict=True)
-            good |= {shard: one for shard, one in found if isinstance(one, ShardHeader)}
-        await self._write(wanted, good, *await self._fetch_block(good))
+            await self._copy(wanted, good)
+        else:
+            sources = [s for s in range(len(self._places)) if s in good or s not in states]
+            await self._write(wanted, good, *await self._fetch_block(sources, good))
 
-    async def _link(self, wanted: list[int]) -> bool:
-        """Rebuild the shards of a linked copy without reading them, if the drive has got their bytes under another name."""
-        drive = self._drives.get(self._expected) if self._expected else None
-        ids = [self._ids[shard] for shard in wanted]
-        if drive is not None and ids and ids[0].origin != ids[0]:
-            with suppress(ObjstoreError):
-                await drive.link([(one.origin, one) for one in ids])
+    async def _copy(self, wanted: list[int], good: dict[int, ShardHeader]) -> None:
+        """Copy intact shards to their primary drives."""
+        fetched = await gather(self._fetch(shard, good[shard]) for shard in wanted)
+        payloads = dict(zip(wanted, fetched, strict=True))
+        for shard in self._in_safe_order(wanted, good):
+            new = NewShard(good[shard], payloads[shard])
+            await self._place(shard, new, self._candidates(shard, is_good=True))
+
+    async def _link(self, shard: int) -> bool:
+        """Rebuild a shard of a linked copy without reading it, if its drive has got the bytes under another name."""
+        place, shard_id = self._places[shard], self._ids[shard]
+        if place is not None and place in self._expected and shard_id.origin != shard_id:
+            with suppress(KeyError, ObjstoreError):
+                await self._drives[place].link([(shard_id.origin, shard_id)])
                 return True
         return False
 
@@ -175,8 +178,8 @@ class BlockRepair:
     def _needs_write(self, shard: int, state: ShardHeader | ObjstoreError) -> bool:
         """Return whether a shard is missing, damaged, on a lost drive, or on a handoff drive while its primary is available."""
         place, home = self._places[shard], self._home(shard)
-        if self._expected is not None:
-            return place == self._expected and isinstance(state, Corrupt)
+        if self._expected:
+            return place in self._expected and isinstance(state, Corrupt)
         if isinstance(state, ShardHeader):
             return place != home and home in self._drives and home not in self._lost_drives
         if isinstance(state, UnknownFormat):
@@ -184,12 +187,29 @@ class BlockRepair:
         return isinstance(state, Corrupt) or place in self._lost_drives
 
     async def _fetch_block(
-        self, good: dict[int, ShardHeader]
+        self, shards: list[int], good: dict[int, ShardHeader]
     ) -> tuple[ShardHeader, dict[int, Buffer]]:
-        """Return a header and the payloads of the k nearest intact shards."""
-        sources = self._nearest(list(good))[: self._extent.scheme.k]
-        fetched = await gather(self._fetch(shard, good[shard]) for shard in sources)
-        return good[min(sources)], dict(zip(sources, fetched, strict=True))
+        """Return a header, and the payloads of the k nearest of these shards that can be read."""
+        order, k = self._nearest(shards), self._extent.scheme.k
+        for shard in order:
+            header = good.get(shard) or await self._examine(shard, is_header_enough=True)
+            if isinstance(header, ShardHeader):
+                break
+        else:
+            raise UnreadableData("too few shards are intact")
+
+        async def fetch(shard: int, header: ShardHeader = header) -> Buffer | ObjstoreError:
+            try:
+                return await self._fetch(shard, header)
+            except (Corrupt, Unavailable) as error:
+                return error
+
+        found: dict[int, Buffer] = {}
+        sources = Sources(order[:k], order, range(len(self._places)), k)
+        errors = await read_enough(fetch, found, sources, times=None, slow_s=_SLOW_S)
+        if len(found) < k:
+            raise self._too_few(len(found), [one for one in errors if isinstance(one, Unavailable)])
+        return header, found
 
     async def _write(
         self,
@@ -198,15 +218,20 @@ class BlockRepair:
         header: ShardHeader,
         payloads: dict[int, Buffer],
     ) -> None:
-        recode = partial(self._recode, header, payloads)
+        recode = partial(self._recode, header, payloads, wanted)
         shards = recode() if self._extent.scheme.k == 1 else await in_coding_thread(recode)
-        for shard in self._in_safe_order(wanted, good):
-            new = NewShard(
-                msgspec.structs.replace(header, shard_id=self._ids[shard]), shards[shard]
-            )
+
+        async def write(shard: int) -> None:
+            new = NewShard(header.named(self._ids[shard]), shards[shard])
             candidates = self._candidates(shard, is_good=shard in good)
             if not await self._place(shard, new, candidates) and shard not in good:
                 self._places[shard] = None
+
+        if self._expected:  # No shard changes its drive, so the order does not matter.
+            await gather(map(write, wanted))
+            return
+        for shard in self._in_safe_order(wanted, good):
+            await write(shard)
 
     def _in_safe_order(self, wanted: list[int], good: Container[int]) -> Iterator[int]:
         """Yield the shards to write. An intact shard stays where it is if another one cannot leave its primary drive."""
@@ -279,18 +304,27 @@ class BlockRepair:
 
     async def _fetch(self, shard: int, header: ShardHeader) -> Buffer:
         place = self._places[shard]
-        check(place is not None, "a good shard is somewhere")
-        drive = self._drives[DriveId(str(place))]
+        if place is None or (drive := self._drives.get(place)) is None:
+            raise absent_shard_error(place, shard)
         return await drive.read(self._ids[shard], start=0, length=header.payload_bytes)
 
-    def _recode(self, header: ShardHeader, payloads: dict[int, Buffer]) -> list[Buffer]:
+    def _recode(
+        self, header: ShardHeader, payloads: dict[int, Buffer], wanted: list[int]
+    ) -> dict[int, Buffer]:
+        """Return the wanted shards and the data shards, after a check of the block checksum."""
         scheme = self._extent.scheme
-        data = decode(scheme, payloads, header.block_bytes)
-        if scheme.k > 1 and xxhash.xxh3_64_digest(data) != header.block_checksum:
-            raise UnreadableData(
-                "the block reconstructed from intact shards differs from the original"
-            )
-        return encode(scheme, data)
+        missing = sorted({*range(scheme.k), *wanted} - payloads.keys())
+        shards = payloads | rebuild(scheme, payloads, missing, BUFFERS.take)
+        if scheme.k > 1:
+            checksum = xxhash.xxh3_64()
+            for shard in range(scheme.k):
+                left = max(0, header.block_bytes - shard * header.payload_bytes)
+                checksum.update(memoryview(shards[shard])[:left])
+            if checksum.digest() != header.block_checksum:
+                raise UnreadableData(
+                    "the block reconstructed from intact shards differs from the original"
+                )
+        return shards
 
     async def _place(self, shard: int, new: NewShard, candidates: list[DriveId]) -> bool:
         """Write a shard to the first drive that accepts it, and return whether one did."""
@@ -300,7 +334,7 @@ class BlockRepair:
                 continue
             try:
                 await drive.write([new])
-                if self._expected is None:
+                if not self._expected:
                     await drive.verify(self._ids[shard])
             except (Corrupt, Unavailable):
                 continue
@@ -311,8 +345,8 @@ class BlockRepair:
     def _candidates(self, shard: int, *, is_good: bool) -> list[DriveId]:
         """Return the primary drive and, for a shard without an intact copy, also its current drive and the handoff drives."""
         home, place = self._home(shard), self._places[shard]
-        if self._expected is not None:
-            return [self._expected]
+        if self._expected and place is not None:
+            return [place]
         candidates = [home]
         if not is_good:
             taken = [drive for drive in self._places if drive is not None]

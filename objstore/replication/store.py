@@ -1,7 +1,7 @@
 """The data store: writes, reads, deletes and repairs extents across drives.
 
     write     chooses the scheme; see `objstore.replication.extent_writer`
-    read      verified pieces of 1 MiB from the page cache, else of up to 4 MiB from the drives, with one piece of read-ahead
+    read      verified pieces of 1 MiB from the page cache, else up to 4 MiB or one coded block from the drives, with read-ahead
     discard   moves all shards of an extent to the trash
     repair    see `objstore.replication.repair`
 
@@ -12,7 +12,8 @@ leaves nothing that an extent references. The sweep finds shards that drives cou
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final, Self
@@ -32,7 +33,7 @@ from objstore.replication.block_reader import BlockReader, LossReport
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.body_reader import BodyReader, with_head
 from objstore.replication.coding import (
-    block_bytes_max,
+    block_size_for,
     has_code,
     in_coding_thread,
     require_code,
@@ -77,6 +78,10 @@ _CACHED_PIECE_BYTES: Final = 1 * MIB
 _LENT_BYTES_MAX: Final = 128 * MIB
 """A limit for the pieces that clients have not consumed yet. Above it, pieces are small and there is no read-ahead."""
 _CROWD_PIECE_BYTES: Final = 128 * KIB
+_STRIPE_BYTES_MAX: Final = 12 * MIB
+"""A download reads this much of a coded block at once, from all its shards in parallel."""
+_STRIPES_BYTES_MAX: Final = 64 * MIB
+"""The downloads share this budget for such reads. Without a share of it, a download reads one shard at a time."""
 
 
 class DataStore:
@@ -165,11 +170,15 @@ class DataStore:
         schemes = self._homes.schemes_at(extent.ring_version)
         return extent.scheme != schemes.for_size(extent.size, large_above=self.copied_bytes_max)
 
-    def blank(self, data_id: DataId, part: int, scheme: Scheme) -> Extent:
-        """Return the empty extent with which a write starts."""
-        # The setting was checked at the start, but only for the scheme that large objects had then.
-        block_bytes = min(self._block_bytes, block_bytes_max(scheme))
+    def blank(self, data_id: DataId, part: int, scheme: Scheme, size: int | None) -> Extent:
+        """Return the empty extent with which the write of a body of this size starts."""
+        block_bytes = block_size_for(scheme, self._block_bytes, size)
         return Extent(data_id, part, 0, block_bytes, scheme, self._homes.version)
+
+    def upload_block_bytes(self) -> int:
+        """Return the memory that an upload needs for each of its blocks. A wide code adds parity, or stretches the block."""
+        size = block_size_for(self._homes.schemes.large, self._block_bytes)
+        return size * 3 // 2 if size > self._block_bytes else self._block_bytes
 
     async def write(
         self,
@@ -191,7 +200,10 @@ class DataStore:
             source, size = await with_head(source, self.copied_bytes_max + 1)
         schemes = self.schemes_to_try(size, is_reduced=is_reduced)
         usable = self.fallbacks.usable(schemes if may_fall_back else schemes[:1])
-        blanks = [self.blank(attempt_id(data_id, n), part, one) for n, one in enumerate(usable)]
+        blanks = [
+            self.blank(attempt_id(data_id, n), part, one, source.size)
+            for n, one in enumerate(usable)
+        ]
         extent = await self._writer.write(blanks, source, copy_of)
         if extent.scheme == schemes[0]:
             return self.marked(extent) if extent.misplaced else extent
@@ -219,28 +231,35 @@ class DataStore:
         await self._homes.catch_up(extent.ring_version)
         reader = self._reader(extent)
         stop = start + length
-        ahead: Pending[Buffer] | None = None
+        ahead: Pending[list[Buffer]] | None = None
+        ready: deque[Buffer] = deque()
+        held = 0  # the bytes of `ready`, and of the piece that the client has
         self._downloads_count += 1
         try:
             while start < stop:
-                piece = None if ahead else self._cached_piece(reader, extent, start, stop)
-                if piece is None:
-                    ahead = ahead or self._begin_read(reader, extent, start, stop)
-                    piece, ahead = await ahead.result(), None
-                    following = start + len(piece)
-                    if following < stop and self._needs_read_ahead(reader, extent, following):
-                        ahead = self._begin_read(reader, extent, following, stop)
-                start += len(piece)
-                self._lent_bytes += len(piece)
-                try:
-                    yield piece
-                finally:
-                    self._lent_bytes -= len(piece)
-                del piece  # returns its buffer before the next one is taken
-                if ahead is None and start < stop:
+                if not ready:
+                    ready.extend(() if ahead else self._cached_pieces(reader, extent, start, stop))
+                    if not (is_cached := bool(ready)):
+                        ahead = ahead or self._begin_read(reader, extent, start, stop)
+                        ready.extend(await ahead.result())
+                    ahead, held = None, sum(map(len, ready))
+                    self._lent_bytes += held
+                size, following = len(ready[0]), start + held
+                is_due = not (ahead or is_cached) and held <= max(size, READ_PIECE_BYTES)
+                if (
+                    is_due
+                    and following < stop
+                    and self._needs_read_ahead(reader, extent, following)
+                ):
+                    ahead = self._begin_read(reader, extent, following, stop)
+                yield ready.popleft()
+                start, held = start + size, held - size
+                self._lent_bytes -= size
+                if (ready or ahead is None) and start < stop:
                     # Neither the page cache nor a fast client suspends this task, so let other requests run.
                     await asyncio.sleep(0)
         finally:
+            self._lent_bytes -= held
             self._downloads_count -= 1
             if ahead is not None:
                 ahead.cancel()
@@ -263,23 +282,29 @@ class DataStore:
             return min(piece_bytes, _BUSY_PIECE_BYTES)
         return piece_bytes
 
-    def _cached_piece(
+    def _cached_pieces(
         self, reader: BlockReader, extent: Extent, start: int, stop: int
-    ) -> Buffer | None:
+    ) -> list[Buffer]:
+        if self._ways is not None and extent.scheme.k > 1:
+            return []  # Most shards are remote, and the local ones can stand in for some of them.
         block, offset, size = _piece(extent, start, stop, self._bounded(_CACHED_PIECE_BYTES))
-        return reader.read_cached(block, start=offset, length=size)
+        piece = reader.read_cached(block, start=offset, length=size)
+        return [] if piece is None else [piece]
 
     def _needs_read_ahead(self, reader: BlockReader, extent: Extent, start: int) -> bool:
         """Tell whether memory allows read-ahead, and the page cache lacks the byte at `start`."""
         if self._lent_bytes >= _LENT_BYTES_MAX:
             return False
-        return self._cached_piece(reader, extent, start, start + 1) is None
+        return not self._cached_pieces(reader, extent, start, start + 1)
 
     def _begin_read(
         self, reader: BlockReader, extent: Extent, start: int, stop: int
-    ) -> Pending[Buffer]:
-        block, offset, size = _piece(extent, start, stop, self._bounded(READ_PIECE_BYTES))
-        return self._background.start(partial(reader.read, block, start=offset, length=size))
+    ) -> Pending[list[Buffer]]:
+        share = min(_STRIPE_BYTES_MAX, _STRIPES_BYTES_MAX // self._downloads_count)
+        stripe_bytes = share if self._lent_bytes + share <= _STRIPES_BYTES_MAX else 0
+        piece_bytes = self._bounded(READ_PIECE_BYTES)
+        block, offset, size = _piece(extent, start, stop, piece_bytes, stripe_bytes)
+        return self._background.start(partial(reader.read_pieces, block, start=offset, length=size))
 
     async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
         """The fast path of `read` for small objects: return a short range within one block, or None for any other range."""
@@ -328,13 +353,13 @@ class DataStore:
         block: int,
         *,
         lost_drives: Sequence[DriveId] = (),
-        expected: DriveId | None = None,
+        expected: Collection[DriveId] = (),
         is_migration: bool = False,
     ) -> tuple[Misplaced, ...]:
         """Restore a block to full redundancy, and return the misplaced shards that the extent must record for it.
 
         Shards on offline drives are left alone, unless the drives are in `lost_drives`. Raises `UnreadableData` or
-        `DriveUnavailable` if too few shards are intact or reachable, and `Unavailable` if the shard on the `expected` drive
+        `DriveUnavailable` if too few shards are intact or reachable, and `Unavailable` if a shard on an `expected` drive
         cannot be checked. Nothing is deleted.
         """
         await self._homes.catch_up(extent.ring_version)
@@ -346,7 +371,7 @@ class DataStore:
             lost_drives=tuple(lost_drives),
             distance=None if self._ways is None else self._ways.distance,
         )
-        return await repair.run(expected, is_migration=is_migration)
+        return await repair.run(frozenset(expected), is_migration=is_migration)
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
         """Compare an extent's placement with the newest ring. On a single node, lost shards are left to repair and rebuild."""
@@ -385,17 +410,21 @@ class DataStore:
         return None
 
 
-def _piece(extent: Extent, start: int, stop: int, piece_bytes: int) -> tuple[int, int, int]:
-    """Return the next piece of a range as (block, start in the block, length).
+def _piece(
+    extent: Extent, start: int, stop: int, piece_bytes: int, stripe_bytes: int = 0
+) -> tuple[int, int, int]:
+    """Return the next read of a range as (block, start in the block, length).
 
-    A piece lies within one shard, so that it is never joined from two, and ends at a multiple of `piece_bytes` in that shard.
+    It ends at a multiple of `piece_bytes` in its shard, unless `stripe_bytes` allows it to cover several shards.
     """
     block, offset = divmod(start, extent.block_size)
     block_bytes = min(extent.block_size, extent.size - block * extent.block_size)
     size = shard_bytes(extent.scheme, block_bytes)
-    within = offset % size
-    room = min(block_bytes - offset, size - within, piece_bytes - within % piece_bytes)
-    return block, offset, min(room, stop - start)
+    within, shards_count = offset % size, min(extent.scheme.k, stripe_bytes // size)
+    room = min(size - within, piece_bytes - within % piece_bytes)
+    if shards_count > 1 and size <= READ_PIECE_BYTES:
+        room = shards_count * size - within
+    return block, offset, min(room, block_bytes - offset, stop - start)
 
 
 def _is_one_piece(extent: Extent, start: int, length: int) -> bool:

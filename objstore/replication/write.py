@@ -68,11 +68,14 @@ class BlockWrite:
         self._slow: set[Send] = set()
         self._stored: dict[int, list[DriveId]] = {}
         self._errors: list[ObjstoreError] = []
+        self._is_lost: bool | None = None
+        """Cached, because a stored shard does not change it."""
 
     def start(self) -> tuple[Send, ...]:
         """Return the first writes: each shard to its primary drive, or to a handoff drive if the ring has too few."""
         sends = [Send(shard, drive) for shard, drive in enumerate(self._homes)]
         self._in_flight.update(dict.fromkeys(sends))
+        self._is_lost = None
         for shard in range(len(self._homes), self._scheme.width):
             sends.extend(self._send_to_handoff(shard))
         return tuple(sends)
@@ -84,6 +87,7 @@ class BlockWrite:
     def on_failed(self, send: Send, error: ObjstoreError) -> tuple[Send, ...]:
         """Record a failed shard write, and return the writes that replace it."""
         self._in_flight.pop(send)
+        self._is_lost = None
         self._errors.append(error)
         self._failed.append(send.drive)
         has_shard = send.shard in self._stored or self._is_in_flight(send.shard)
@@ -119,10 +123,12 @@ class BlockWrite:
         """Tell whether the block can no longer become durable."""
         if self.is_settled:
             return not self.is_durable
-        possible = {shard: list(drives) for shard, drives in self._stored.items()}
-        for send in self._in_flight:
-            possible.setdefault(send.shard, []).append(send.drive)
-        return not is_safe(self._scheme, possible, self._nodes, self._tolerance)
+        if self._is_lost is None:
+            possible = {shard: list(drives) for shard, drives in self._stored.items()}
+            for send in self._in_flight:
+                possible.setdefault(send.shard, []).append(send.drive)
+            self._is_lost = not is_safe(self._scheme, possible, self._nodes, self._tolerance)
+        return self._is_lost
 
     @property
     def is_settled(self) -> bool:
@@ -181,7 +187,7 @@ class BlockWrite:
         if not self._spares:
             return ()
         send = Send(shard, self._take_handoff())
-        self._in_flight[send] = None
+        self._in_flight[send] = self._is_lost = None
         return (send,)
 
     def _take_handoff(self) -> DriveId:

@@ -109,7 +109,7 @@ class Gateway(Struct, frozen=True):
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""
         wrap = self.instruments.wrap
-        s3 = wrap(limit_uploads(self.pipeline, settings), "s3")
+        s3 = wrap(limit_uploads(self.pipeline, settings, self.parts.data.upload_block_bytes), "s3")
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )

@@ -7,7 +7,7 @@ their bodies unread, and are told to retry if the wait is too long. Without a li
 from __future__ import annotations
 
 import asyncio
-from collections.abc import MutableMapping
+from collections.abc import Callable, MutableMapping
 from typing import Any, Final
 
 from objstore.api.body import Receive
@@ -29,40 +29,50 @@ SMALL_BYTES: Final = MIB
 RETRY_TIMEOUT_S: Final = 20.0
 
 
-def uploads_at_once(settings: Settings, limit_bytes: int) -> int:
+def uploads_at_once(settings: Settings, limit_bytes: int, block_bytes: int) -> int:
     """Return how many uploads one process may take at the same time."""
     left = limit_bytes // max(1, settings.workers) - PROCESS_BYTES
-    return max(2, left // (2 * settings.storage.block_bytes + UPLOAD_BYTES))
+    return max(2, left // (2 * block_bytes + UPLOAD_BYTES))
 
 
-def limit_uploads(app: AsgiApp, settings: Settings) -> AsgiApp:
+def limit_uploads(app: AsgiApp, settings: Settings, block_bytes: Callable[[], int]) -> AsgiApp:
     """Return the application, with a limit to its uploads where memory has one."""
     limit_bytes = memory_limit()
-    return app if limit_bytes is None else _Limited(app, uploads_at_once(settings, limit_bytes))
+    if limit_bytes is None:
+        return app
+    return _Limited(app, lambda: uploads_at_once(settings, limit_bytes, block_bytes()))
 
 
 class _Limited:
     def __init__(
-        self, app: AsgiApp, uploads_max: int, *, retry_timeout_s: float = RETRY_TIMEOUT_S
+        self,
+        app: AsgiApp,
+        uploads_max: Callable[[], int],
+        *,
+        retry_timeout_s: float = RETRY_TIMEOUT_S,
     ) -> None:
         self._app = app
-        self._places = asyncio.Semaphore(uploads_max)
+        self._uploads_max = uploads_max
+        self._places: dict[int, asyncio.Semaphore] = {}
+        """By limit, which changes with the scheme of the store."""
         self._retry_timeout_s = retry_timeout_s
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["method"] not in {"PUT", "POST"} or not _is_large(scope):
             await self._app(scope, receive, send)
             return
+        count = self._uploads_max()
+        places = self._places.setdefault(count, asyncio.Semaphore(count))
         try:
             async with asyncio.timeout(self._retry_timeout_s):
-                await self._places.acquire()
+                await places.acquire()
         except TimeoutError:
             await refuse_crowd(scope, receive, send)
             return
         try:
             await self._app(scope, receive, send)
         finally:
-            self._places.release()
+            places.release()
 
 
 def _is_large(scope: MutableMapping[str, Any]) -> bool:

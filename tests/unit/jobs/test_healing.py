@@ -67,7 +67,7 @@ class Node:
         self.running -= 1
         if self.error is not None:
             raise self.error
-        if expected == "new":
+        if "new" in expected:
             self.repaired.append(extent.data_id[-1])
         return ()
 

@@ -63,7 +63,7 @@ class World:
         ) else None
 
     async def repair(self, extent, block, *, expected):
-        assert expected == SLOT
+        assert list(expected) == [SLOT]
         self.repaired.append((int.from_bytes(extent.data_id, "big"), block))
         self.on_repair()
         answer = self.answers.get(self.repaired[-1], ())

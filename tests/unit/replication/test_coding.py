@@ -9,10 +9,16 @@ import pytest
 
 from objstore.model.errors import UnreadableData
 from objstore.model.objects import Scheme
-from objstore.replication.coding import decode, encode, rebuild, shard_bytes
+from objstore.replication.coding import encode, rebuild, shard_bytes
 from tests.kit.galois import encode_slowly
 
 CODED = [Scheme(4, 2), Scheme(8, 3), Scheme(2, 1), Scheme(3, 3)]
+
+
+def decode(scheme, payloads, size):
+    data = range(scheme.k)
+    shards = payloads | rebuild(scheme, payloads, [one for one in data if one not in payloads])
+    return b"".join(shards[one] for one in data)[:size]
 
 
 def block_of(size):

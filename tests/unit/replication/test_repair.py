@@ -190,12 +190,12 @@ def test_a_shard_that_could_not_be_looked_at_is_not_taken_for_whole(world, body,
             extent = await store.write(data_id, 0, body(payload))
             world.inner["d0"].is_away = True
             assert await store.repair(extent, 0) == ()
-            assert await store.repair(extent, 0, expected=DriveId("d1")) == ()
+            assert await store.repair(extent, 0, expected=[DriveId("d1")]) == ()
             with pytest.raises(DriveUnavailable):
-                await store.repair(extent, 0, expected=DriveId("d0"))
+                await store.repair(extent, 0, expected=[DriveId("d0")])
             world.inner["d0"].is_away = False
             world.inner["d0"].files.clear()
-            assert await store.repair(extent, 0, expected=DriveId("d0")) == ()
+            assert await store.repair(extent, 0, expected=[DriveId("d0")]) == ()
             assert len(world.inner["d0"].files) == 1
 
     anyio.run(story)
@@ -214,7 +214,7 @@ def test_a_drive_that_stood_in_for_another_is_filled_again(world, body, data_id,
             world.inner[home].files.clear()
             stands_in = Misplaced(0, int(name.rpartition("-")[2]), DriveId(spare))
             extent = msgspec.structs.replace(extent, misplaced=(stands_in,))
-            assert await store.repair(extent, 0, expected=DriveId(spare)) == (stands_in,)
+            assert await store.repair(extent, 0, expected=[DriveId(spare)]) == (stands_in,)
             assert list(world.inner[spare].files) == [name]
             assert not world.inner[home].files
 
@@ -266,7 +266,7 @@ def test_a_rebuild_reads_k_shards_unless_one_is_damaged(
             for drive in world.inner.values():
                 for name in ("read", "verify"):
                     monkeypatch.setattr(drive, name, counted(name, getattr(drive, name)))
-            assert await store.repair(extent, 0, expected=DriveId(slot)) == ()
+            assert await store.repair(extent, 0, expected=[DriveId(slot)]) == ()
             assert emptied.files == before
             assert is_damaged or calls == ["read"] * scheme.k
 

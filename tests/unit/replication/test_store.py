@@ -787,7 +787,7 @@ def test_clients_that_do_not_take_their_bytes_cost_a_bounded_sum(world, body, da
 
 
 def test_the_next_piece_is_read_while_the_client_takes_one(world, body, data_id):
-    """Read-ahead is one piece, and a piece never spans two shards, because joining them would copy it."""
+    """Read-ahead is one block, and a piece never spans two shards, because joining them would copy it."""
     world = world(Scheme(2, 1), 3)
     payload = Random(1).randbytes(7 * MIB + 1)
 
@@ -809,7 +809,7 @@ def test_the_next_piece_is_read_while_the_client_takes_one(world, body, data_id)
                 reads.append(sum(drive.read_count for drive in world.drives.values()))
         assert b"".join(pieces) == payload
         assert list(map(len, pieces)) == [2 * MIB, 2 * MIB, 3 * MIB // 2 + 1, 3 * MIB // 2]
-        assert reads == [2, 3, 4, 4]
+        assert reads == [4, 4, 4, 4]
 
     anyio.run(story)
 

@@ -10,9 +10,9 @@ from objstore.server.http.memory_limit import MIB, _Limited, uploads_at_once
 
 def test_processes_share_what_there_is():
     """Each has its own needs, and the limit is that of all together."""
-    assert uploads_at_once(build_settings({}), 256 * MIB) == 10
-    assert uploads_at_once(build_settings({"workers": 2}), 512 * MIB) == 10
-    assert uploads_at_once(build_settings({}), 64 * MIB) == 2
+    assert uploads_at_once(build_settings({}), 256 * MIB, 4 * MIB) == 10
+    assert uploads_at_once(build_settings({"workers": 2}), 512 * MIB, 4 * MIB) == 10
+    assert uploads_at_once(build_settings({}), 64 * MIB, 4 * MIB) == 2
 
 
 def test_uploads_wait_for_their_turn_and_others_do_not():
@@ -35,7 +35,7 @@ def test_uploads_wait_for_their_turn_and_others_do_not():
             await limited({"method": method, "path": path, "headers": pairs}, None, send)
             return told[:1]
 
-        limited = _Limited(app, 1, retry_timeout_s=0.01)
+        limited = _Limited(app, lambda: 1, retry_timeout_s=0.01)
         async with asyncio.TaskGroup() as group:
             group.create_task(ask("first", content_length=b"20000000"))
             group.create_task(ask("small", content_length=b"10"))
