@@ -4,7 +4,8 @@ Guarantees
     * `exchange` returns the response or raises the remote handler's error. If the connection is lost or the deadline passes, it
       raises `Unavailable`: the outcome is unknown, and the request is not retried.
     * If the caller is cancelled, it stops waiting, but the request continues.
-    * If all connections are busy, a call waits. After `RETRY_TIMEOUT_S` it raises `SlowDown` without having sent anything.
+    * If all connections are busy, a call waits for its turn. It raises `SlowDown` without having sent anything if the node has not
+      responded to any request for `RETRY_TIMEOUT_S`, or if it has waited as long as its deadline.
 """
 
 from __future__ import annotations
@@ -75,17 +76,14 @@ class BulkPool:
         self._threads = Threads(CONNECTIONS_MAX, "bulk")
         self._idle: list[tuple[float, BulkStream]] = []
         self._busy: set[BulkStream] = set()
+        self._responded_at_s = 0.0
         self._is_closed = False
 
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> BulkResponse:
         """Send a request with its payload and return the response. Raises the remote error, `Unavailable` or `SlowDown`."""
-        try:
-            async with asyncio.timeout(self._retry_timeout_s if self._slots.locked() else None):
-                await self._slots.acquire()
-        except TimeoutError:
-            raise SlowDown from None
+        await (self._wait_for_slot(deadline_s) if self._slots.locked() else self._slots.acquire())
         if self._is_closed:
             self._slots.release()
             raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
@@ -99,6 +97,27 @@ class BulkPool:
             self._slots.release()
             raise
         return await call.future
+
+    async def _wait_for_slot(self, deadline_s: float) -> None:
+        """Stay in the queue while it moves. Giving up on a node that is only busy would add handoff writes to its load."""
+        loop, until_s = asyncio.get_running_loop(), monotonic() + deadline_s
+
+        def check() -> None:
+            nonlocal timer
+            left_s = min(self._responded_at_s + self._retry_timeout_s, until_s) - monotonic()
+            if left_s > 0:
+                timer = loop.call_later(left_s, check)
+            else:
+                timeout.reschedule(loop.time())
+
+        timer = loop.call_later(self._retry_timeout_s, check)
+        try:
+            async with asyncio.timeout(None) as timeout:
+                await self._slots.acquire()
+        except TimeoutError:
+            raise SlowDown from None
+        finally:
+            timer.cancel()
 
     async def close(self) -> None:
         """Abort the requests in flight and wait for their threads. Later requests raise `Unavailable`."""
@@ -130,7 +149,8 @@ class BulkPool:
             ) from error
         finally:
             self._busy.discard(stream)
-        self._idle.append((monotonic(), stream))
+        self._responded_at_s = now_s = monotonic()
+        self._idle.append((now_s, stream))
         if reply.error is not None:
             raise error_from_parts(*reply.error)
         return BulkResponse(reply.body, received)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
 
+from objstore.cluster.peers import bulk_pool
 from objstore.cluster.peers.bulk_pool import CONNECTIONS_MAX, BulkPool
 from objstore.cluster.peers.sealed_payload import STEP_BYTES
 from objstore.model.errors import InvariantError, ShardMissing, SlowDown, Unavailable
@@ -127,6 +129,30 @@ def test_request_waits_and_then_raises_slow_down_if_all_connections_are_busy() -
             assert [(await each).body for each in under_way[1:]] == [
                 b"%d" % n for n in range(1, CONNECTIONS_MAX)
             ]
+
+    asyncio.run(scenario())
+
+
+def test_request_keeps_its_place_in_the_queue_while_the_node_responds(monkeypatch) -> None:
+    """The pool's clock advances only with the responses, and the queue takes many times the retry timeout."""
+    answered = []
+    start_s = time.monotonic()
+    monkeypatch.setattr(bulk_pool, "monotonic", lambda: start_s + len(answered) * 0.0001)
+
+    async def slow(body, _payload):
+        await asyncio.sleep(0.02)
+        answered.append(body)
+        return body, []
+
+    async def scenario():
+        async with (
+            open_door(node("b"), bulk_methods={"m": slow}) as (address, _),
+            pool_to(address, retry_timeout_s=0.002) as pool,
+        ):
+            await pool.exchange("m", b"first", deadline_s=LONG_S)
+            bodies = [b"%d" % n for n in range(5 * CONNECTIONS_MAX)]
+            calls = (pool.exchange("m", body, deadline_s=LONG_S) for body in bodies)
+            assert [response.body for response in await asyncio.gather(*calls)] == bodies
 
     asyncio.run(scenario())
 
