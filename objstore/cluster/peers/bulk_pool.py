@@ -4,8 +4,8 @@ Guarantees
     * `exchange` returns the response or raises the remote handler's error. If the connection is lost or the deadline passes, it
       raises `Unavailable`: the outcome is unknown, and the request is not retried.
     * If the caller is cancelled, it stops waiting, but the request continues.
-    * If all connections are busy, a call waits for its turn. It raises `SlowDown` without having sent anything if the node has not
-      responded to any request for `RETRY_TIMEOUT_S`, or if it has waited as long as its deadline.
+    * If all connections are busy, a call waits for its turn. It raises `SlowDown` without having sent anything if the node has
+      not responded to any request for `RETRY_TIMEOUT_S`, or if it has waited as long as its deadline.
 """
 
 from __future__ import annotations
