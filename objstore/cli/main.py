@@ -119,6 +119,7 @@ _LAZY_COMMANDS = {
     ),
     **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
     "bench": "objstore.cli.bench.command",
+    "capacity": "objstore.cli.capacity",
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
     "import": "objstore.cli.importing",
