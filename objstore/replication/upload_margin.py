@@ -147,7 +147,11 @@ class UploadMargin:
             )
             if place is not None
         }
-        async with self._step(needs, self._bytes(old), last):
+        frees = self._bytes(old)
+        # A wide code takes a little from many drives, to which the rewrites of other objects give more back.
+        if self._data.locations.schemes.has_goal and sum(needs.values()) < frees.total():
+            frees |= Counter(needs)
+        async with self._step(needs, frees, last):
             yield
 
     def _lost_shards(self, extent: Extent, blocks: Iterable[int]) -> int:
