@@ -17,7 +17,7 @@ SEED ?= 1
 SCHEDULES ?= 100000
 SECONDS ?= 60
 # More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
-TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,4) --dist worksteal
+TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,5) --dist worksteal
 COVERAGE ?=
 COVERAGE_PERCENT_MIN := 93
 
@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -54,6 +54,10 @@ test-fast: setup ## Run only the fast tests (COVERAGE=1 also enforces the covera
 test-bytecode: setup
 	@mkdir -p results
 	$(BIN)/python -m pytest --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
+
+# Otherwise the first deployment test builds them, while the others occupy their workers to wait for it.
+test-images: setup
+	nice -n 19 $(BIN)/python -m tests.deploy.containers
 
 test-system: announce-test-system setup clients etcd etcd-versions ## Run the long tests: clusters, faults, clients, deployments, the web console
 	$(PYTEST) -m "system and not extended"

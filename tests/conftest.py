@@ -73,6 +73,13 @@ DISK_TESTS = (
     "tests/unit/cli/admin/",
     "tests/unit/cli/test_scrub.py",
 )
+MEMORY_TESTS = (
+    # System tests that would spend much of their time waiting for syncs, which are not their subject.
+    "tests/compatibility/test_rolling_upgrade.py",
+    "tests/crash/test_membership_sequences.py",
+    "tests/e2e/test_cluster_damage.py",
+    "tests/e2e/test_workers.py",
+)
 
 
 @contextmanager
@@ -87,9 +94,13 @@ def on_disk(directory: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def tmp_path(tmp_path, request):
-    """pytest's temporary directory, which is always on a disk for `DISK_TESTS`."""
-    needs_disk = request.node.nodeid.startswith(DISK_TESTS)
-    with on_disk(tmp_path) if needs_disk else nullcontext(tmp_path) as directory:
+    """pytest's temporary directory: on a disk for `DISK_TESTS`, and in memory for `MEMORY_TESTS` if there is room."""
+    place = nullcontext(tmp_path)
+    if request.node.nodeid.startswith(DISK_TESTS):
+        place = on_disk(tmp_path)
+    elif request.node.nodeid.startswith(MEMORY_TESTS):
+        place = quick_directory()
+    with place as directory:
         yield directory
 
 

@@ -245,3 +245,10 @@ def wait_until(container: str, condition: Callable[[], bool]) -> None:
 def wait_until_healthy(container: str, check: Sequence[str] = ("objstore-healthcheck",)) -> None:
     """Wait until a command succeeds in a container; by default, the image's health check."""
     wait_until(container, lambda: not podman("exec", container, *check, check=False).returncode)
+
+
+if __name__ == "__main__":
+    # `make test-images`: the tests then find the image, and the layers of the package, in the cache.
+    built_image()
+    with tempfile.TemporaryDirectory() as output:
+        built_package(Path(output), RELEASE)

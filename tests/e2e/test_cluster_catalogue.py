@@ -49,7 +49,7 @@ from tests.kit.clients.processes import answering_processes, scatter, workers_of
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
-from tests.kit.s3_twin.arena import Arena, play_examples
+from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
 from tests.kit.waiting import wait_until
 
@@ -78,13 +78,12 @@ COMMAND = ".venv/bin/python -m pytest -q tests/e2e/test_cluster_catalogue.py"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory, etcd_program):
+def cluster(etcd_program):
     """Give four nodes that run; the second one serves with two processes, the last one has no directory."""
-    folder = tmp_path_factory.mktemp("catalogue")
-    secret = folder / "cluster.key"
-    secret.write_text(new_secret(bytes(range(32))).text, encoding="ascii")
-    secret.chmod(0o600)
-    with ExitStack() as stack:
+    with quick_directory() as folder, ExitStack() as stack:
+        secret = folder / "cluster.key"
+        secret.write_text(new_secret(bytes(range(32))).text, encoding="ascii")
+        secret.chmod(0o600)
         addresses = [stack.enter_context(silent_address(host)) for host in HOSTS]
         servers = []
         for number, address in enumerate(addresses):

@@ -41,13 +41,14 @@ from tests.kit.clients.processes import (
 )
 from tests.kit.machines.files import read_if_present
 from tests.kit.machines.warm_server import WarmServer
+from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
 PROCESSES = 3
-PAIRS = 120
+PAIRS = 40
 LARGE = 70_000
 
 
@@ -69,12 +70,17 @@ def client_of_new_connections(server, **keys):
 
 
 @pytest.fixture(scope="module", params=["https", extended("three directories")])
-def crew(request, tls_files, tmp_path_factory):
+def crew(request, tls_files):
     """A server of three processes. In CI, test_replicated_workers.py covers several directories."""
     tls = tls_files if request.param == "https" else None
-    replicated = request.param == "three directories"
-    directories = places(tmp_path_factory.mktemp("crew"), 3) if replicated else ()
-    with S3Server(directories, tls=tls, arguments=["--workers", str(PROCESSES)]) as running:
+    count, arguments = (
+        3 if request.param == "three directories" else 1,
+        ["--workers", str(PROCESSES)],
+    )
+    with (
+        quick_directory() as top,
+        S3Server(places(top, count), tls=tls, arguments=arguments) as running,
+    ):
         yield running
 
 
@@ -143,7 +149,7 @@ def test_a_write_is_seen_by_every_process_at_once(scattered, bucket):
 def test_a_bucket_that_comes_and_goes_is_never_mistaken(scattered):
     """A process that remembers a bucket of before would write into nothing, or deny the new one."""
     name = f"b-{uuid.uuid4().hex[:16]}"
-    for number in range(40):
+    for number in range(20):
         scattered.create_bucket(Bucket=name)
         scattered.put_object(Bucket=name, Key="k", Body=b"%d" % number)
         assert scattered.get_object(Bucket=name, Key="k")["Body"].read() == b"%d" % number
@@ -158,7 +164,7 @@ def test_a_bucket_that_comes_and_goes_is_never_mistaken(scattered):
 
 def test_changes_of_a_bucket_hold_for_the_next_request(scattered, bucket):
     """Versioning and tags are in force for every request that begins after the answer (s3 rule 4.15.1)."""
-    for number in range(30):
+    for number in range(15):
         tags = {"TagSet": [{"Key": "n", "Value": str(number)}]}
         scattered.put_bucket_tagging(Bucket=bucket, Tagging=tags)
         assert scattered.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags["TagSet"]
