@@ -88,12 +88,14 @@ class BlockWriter:
 
     async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
         flight.send_all(core.start())
-        await flight.until(_is_decided, self._times.slow_s)
-        if not _is_decided(core):
-            flight.send_all(core.on_slow())
-            times = self._times
-            left_s = times.slow_s if has_other_way else times.deadline_s - times.slow_s
-            await flight.until(_is_decided, left_s)
+        times = self._times
+        await flight.until(_is_decided, times.slow_s)
+        # A handoff drive can be silent too, so there is a second round.
+        last_s = times.deadline_s - 2 * times.slow_s
+        for wait_s in (times.slow_s,) if has_other_way else (times.slow_s, last_s):
+            if not _is_decided(core):
+                flight.send_all(core.on_slow())
+                await flight.until(_is_decided, wait_s)
         if core.is_durable:
             await flight.until(lambda core: core.is_settled, self._times.grace_s)
 

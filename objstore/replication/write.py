@@ -193,7 +193,7 @@ class BlockWrite:
     def _take_handoff(self) -> DriveId:
         """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone.
 
-        A node that is slow and has stored nothing comes last.
+        A node on which another shard adds no safety comes last, and before it one that is slow and has stored nothing.
         """
         if not (self._nodes or self._zones):
             return self._spares.pop()
@@ -205,9 +205,13 @@ class BlockWrite:
         in_zone = count_by_zone((*stored, *in_flight), self._zones)
         failures = count_by_node(self._failed, self._nodes)
 
-        def burden(drive: DriveId) -> tuple[bool, int, int, int]:
+        useful = self._scheme.m if self._scheme.k > 1 else 1
+
+        def burden(drive: DriveId) -> tuple[int, ...]:
             node = node_of(drive, self._nodes)
-            return node in silent, crowd[node], failures[node], in_zone[self._zones.get(drive)]
+            silence = slow[node] if node in silent else 0
+            load = crowd[node], failures[node], in_zone[self._zones.get(drive)]
+            return crowd[node] >= useful, silence, *load
 
         spare = min(reversed(self._spares), key=burden)
         self._spares.remove(spare)

@@ -25,8 +25,8 @@ from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall
 from tests.unit.service import conftest
 
-BLOCK_BYTES = 160 * KIB
-LARGE = random.Random(0).randbytes(4 * BLOCK_BYTES + 1)
+BLOCK_BYTES = 64 * KIB
+LARGE = random.Random(0).randbytes(513 * KIB)
 MEDIUM, SMALL = LARGE[: 150 * KIB], LARGE[:1000]
 COPIES = Scheme(1, 2)
 SEEDS = int(os.environ.get("OBJSTORE_UPLOAD_FAULTS", "12"))
@@ -119,7 +119,7 @@ def test_four_nodes_hand_shards_off_and_take_them_back_without_leftovers(run_cod
         for key, data in ((b"large", LARGE), (b"medium", MEDIUM)):
             await world.put(bucket, key, data)
         files = world.files_count()
-        assert files == 5 * 12 + 4
+        assert files == sum(one.blocks_count * one.scheme.width for one in await queued(world))
         await repair(world)
         assert {one.scheme for one in await queued(world)} == {Scheme(8, 4), Scheme(2, 2)}
         bring_back(world)

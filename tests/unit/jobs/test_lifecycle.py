@@ -124,7 +124,10 @@ class Data:
 
     def __init__(self):
         self.copies, self.error, self.is_degraded, self.writes = [], None, False, 0
-        self.has_links = None
+        self.has_links, self.fallbacks = None, self
+
+    def is_usable(self, _scheme):
+        return not self.is_degraded
 
     def is_reduced(self, extent):
         return extent.scheme.m == 1
@@ -135,10 +138,9 @@ class Data:
     async def read(self, _extent, _start, length):
         yield bytes(length)
 
-    async def write(self, data_id, part, source, *, is_reduced, copy_of):
-        assert copy_of is None
+    async def write(self, data_id, part, source, *, is_reduced, copy_of, may_fall_back):
+        assert (copy_of, may_fall_back) == (None, False)
         self.writes += 1
-        is_reduced = is_reduced and not self.is_degraded
         if self.error:
             raise self.error
         extent = CommandKit(bytes(16)).extent(source.size, part=part)
@@ -379,7 +381,7 @@ def test_a_transition_waits_for_the_drives_that_its_class_needs(play):
         await bucket.put(b"a", b"b", size=SIZE)
         world.data.is_degraded = True
         await world.run(days=2)
-        assert (world.data.writes, world.data.copies) == (1, [])
+        assert (world.data.writes, world.data.copies) == (0, [])
         assert "offline or full" in (await world.transitions.status()).error
         world.data.is_degraded = False
         await world.run(days=0.01)

@@ -178,17 +178,15 @@ def test_a_spare_is_on_the_node_that_has_least_of_the_block():
     assert core.on_failed(second, GONE) == (Send(1, DriveId("d")),)
 
 
-def test_a_second_copy_on_the_same_node_does_not_end_the_search():
-    """A hanging drive was doubled beside the first copy. When it fails there is still a drive on its node."""
+def test_a_slow_drive_is_not_replaced_by_one_beside_the_first_copy():
     nodes = {"a": "1", "b": "1", "c": "2", "d": "2"}
     core = BlockWrite(Scheme(1, 1), drives("ac"), drives("bd"), nodes)
-    first, second = core.start()
+    first, _ = core.start()
     core.on_stored(first)
     (double,) = core.on_slow()
-    assert double.drive == "b"
+    assert double.drive == "d"
     core.on_stored(double)
-    assert not core.is_durable
-    assert core.on_failed(second, GONE) == (Send(1, DriveId("d")),)
+    assert core.is_durable
 
 
 def test_a_handoff_drive_is_taken_from_the_zone_that_lost_its_copy():
