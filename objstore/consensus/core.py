@@ -31,6 +31,7 @@ from objstore.consensus.messages import (
     StateHash,
     entries_size,
 )
+from objstore.consensus.positions import LogPosition
 from objstore.consensus.ready import (
     CANDIDATE,
     LEADER,
@@ -149,6 +150,23 @@ class PartitionLog(Candidate):
         if self._role is LEADER:
             return self._is_commit_known
         return not self._may_be_stale and self._membership.is_voter(self.replica)
+
+    def position(self, *, can_read: bool) -> LogPosition | None:
+        """Describe the log for a read without a leader. None if its disk may have been rolled back.
+
+        `can_read` means that the caller's state contains everything up to the applied index.
+        """
+        if self._may_be_stale:
+            return None
+        log = self._log
+        has_led = self._led_epoch == log.last_epoch > 0
+        led_index = max(self._commit, self._no_op_index - 1) if has_led else None
+        voters = (
+            self._membership_at(self._applied).voters if can_read and self._snapshot is None else ()
+        )
+        return LogPosition(
+            self.replica, log.last_epoch, log.last_index, led_index, self._applied, voters
+        )
 
     def _has_effects(self) -> bool:
         """Return whether there is work to persist, send or apply. Ignores append requests that the leader has not built yet."""

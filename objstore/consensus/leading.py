@@ -56,6 +56,7 @@ class Leader(Follower):
     __slots__ = (
         "_durable",
         "_inflight_bytes",
+        "_led_epoch",
         "_may_send",
         "_no_op_index",
         "_now",
@@ -73,7 +74,7 @@ class Leader(Follower):
     def __init__(self, config: LogConfig, state: LogState) -> None:
         super().__init__(config, state)
         self._durable = self._log.last_index
-        self._no_op_index = 0
+        self._no_op_index = self._led_epoch = 0
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False

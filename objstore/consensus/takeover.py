@@ -199,7 +199,7 @@ class Candidate(Leader):
         self._progress = {}
         self._reset_progress(probe_next=self._log.last_index + 1)
         self._append((self._no_op_entry(),))
-        self._no_op_index = self._log.last_index
+        self._no_op_index, self._led_epoch = self._log.last_index, self._epoch
         self._trace("leading", epoch=self._epoch, first=self._no_op_index)
         self._wake(now)
 

@@ -100,6 +100,8 @@ ADDED = {
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),
     "replicas.intact": (Method, [pack(7)], [pack(["d"])]),
+    "replicas.positions": (Method, [pack(7)], [pack([["d", 2, 9, None, 8, ["d", "e", "f"]]])]),
+    "replicas.read": (SizedMethod, [pack(["d", 7, "find", b"arguments"])], [b"result"]),
     "replicas.settled": (Method, [b""], [SETTLED_INDEXES]),
     "drive.link": (
         BulkMethod,
@@ -229,6 +231,7 @@ RAW_VALUES = {
     ("control.get", "request"): ["key"],
     ("led.read", "response"): [b"see catalog_calls"],
     ("replicas.confirm", "response"): [b"\x01\x00"],
+    ("replicas.read", "response"): [b"result"],
     ("replicas.digest", "response"): [b"digest"],
     ("replicas.stage", "response"): [True, False],
     ("replicas.unstage", "response"): [True, False],

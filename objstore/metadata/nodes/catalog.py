@@ -1,8 +1,9 @@
 """The cluster catalog: sends each request to the leader of its partition, on this node or another.
 
-A read first tries the replicas on this node (`local_reads`). A call that finds no leader, or loses its connection, is retried
-with the same operation ID until the retry timeout, so a client sees only latency. A listing of a bucket that spans several
-partitions requests a page from each node that leads some of them, and merges the pages.
+A read first tries the replicas on this node (`local_reads`), and last any replica that is current (`leaderless_reads`).
+A call that finds no leader, or loses its connection, is retried with the same operation ID until the retry timeout, so a client
+sees only latency. A listing of a bucket that spans several partitions requests a page from each node that leads some of them,
+and merges the pages.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.lookups import submit_to_each
 from objstore.metadata.nodes.bucket_read import BucketRead
 from objstore.metadata.nodes.host import NodeHost
+from objstore.metadata.nodes.leaderless_reads import LeaderlessReads
 from objstore.metadata.nodes.local_partitions import (
     GATHER,
     READ,
@@ -70,6 +72,7 @@ class ClusterCatalog(RoutedCatalog):
         self._map = partitions
         self._host = host
         self._local_partitions = local
+        self.leaderless = LeaderlessReads(partitions, host, local.catalog.thread)
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         try:
@@ -101,12 +104,44 @@ class ClusterCatalog(RoutedCatalog):
     async def _read(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        if read.route is not Route.CURSORS:
-            result = await self._local_reads.read(read.name, partitions, arguments)
+        from_leaders = self._read_one if len(partitions) == 1 else self._read_many
+        if read.route is Route.CURSORS:
+            return await from_leaders(read, partitions, arguments)
+        result = await self._local_reads.read(read.name, partitions, arguments)
+        if result is not UNREAD:
+            return result
+        try:
+            return await from_leaders(read, partitions, arguments)
+        except NotLeader:
+            if len(partitions) == 1:
+                return await self._read_leaderless(read, partitions[0], arguments)
+            if not self.leaderless.is_overdue():
+                raise
+        calls = [partial(self._read_alone, read, partition) for partition in partitions]
+        return await _merged(read, BucketRead(calls, ()), [1] * len(calls), arguments)
+
+    async def _read_alone(
+        self,
+        read: Read,
+        partition: PartitionId,
+        arguments: Mapping[str, Any],
+        _claims: Sequence[Claim],
+    ) -> tuple[Any, Votes]:
+        """Read one of a bucket's partitions, from its leader if it has one."""
+        try:
+            result = await self._read_one(read, [partition], arguments)
+        except NotLeader:
+            result = await self._read_leaderless(read, partition, arguments)
+        return result, Votes({}, {})
+
+    async def _read_leaderless(
+        self, read: Read, partition: PartitionId, arguments: Mapping[str, Any]
+    ) -> Any:
+        if self.leaderless.is_overdue():
+            result = await self.leaderless.read(read.name, partition, arguments)
             if result is not UNREAD:
                 return result
-        from_leaders = self._read_one if len(partitions) == 1 else self._read_many
-        return await from_leaders(read, partitions, arguments)
+        raise NotLeader("the partition has no leader", partition=partition)
 
     async def _read_led(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
@@ -143,19 +178,7 @@ class ClusterCatalog(RoutedCatalog):
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
         """Call each node that leads some of the partitions, and merge the results."""
-        nodes, weights = self._bucket_read(read, partitions)
-        if not isinstance(read.merge, PageKind):
-            return read.merge(await nodes.call(dict.fromkeys(range(len(weights)), arguments)))
-
-        def fetch(requests: Sequence[PageRequest]) -> Awaitable[Sequence[Any]]:
-            return nodes.call(
-                {
-                    node: {**arguments, "after": after, "limit": limit}
-                    for node, after, limit in requests
-                }
-            )
-
-        return await merged_page(read.merge, weights, fetch, arguments["after"], arguments["limit"])
+        return await _merged(read, *self._bucket_read(read, partitions), arguments)
 
     def _bucket_read(
         self, read: Read, partitions: Sequence[PartitionId]
@@ -246,6 +269,20 @@ class ClusterCatalog(RoutedCatalog):
             await waiting.wait_for_change(min(until - boot_time_s(), RETRY_S))
             if boot_time_s() >= until:
                 raise timeout_error(failure)
+
+
+async def _merged(
+    read: Read, nodes: BucketRead[Any], weights: Sequence[int], arguments: Mapping[str, Any]
+) -> Any:
+    if not isinstance(read.merge, PageKind):
+        return read.merge(await nodes.call(dict.fromkeys(range(len(weights)), arguments)))
+
+    def fetch(requests: Sequence[PageRequest]) -> Awaitable[Sequence[Any]]:
+        return nodes.call(
+            {node: {**arguments, "after": after, "limit": limit} for node, after, limit in requests}
+        )
+
+    return await merged_page(read.merge, weights, fetch, arguments["after"], arguments["limit"])
 
 
 def _framed_bytes_max(read: Read, arguments: Mapping[str, Any]) -> int:

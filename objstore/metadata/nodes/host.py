@@ -63,6 +63,8 @@ class NodeHost(ReplicaHost):
         """For each local replica and partition, the epoch and time of its last request to give up leadership due to damage."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
         self.board = SettledBoard()
+        self.stopped: dict[ReplicaId, ReplicaStore] = {}
+        """The stores that went out of service, while a partition still has them as voters."""
         self.on_change_to_report: Callable[[], None] = lambda: None
         """Called when the state of a local leader changes, so that the coordinator gets a status report immediately."""
         partitions.on_assignments = self._on_assignments
@@ -77,6 +79,7 @@ class NodeHost(ReplicaHost):
 
     def add(self, store: ReplicaStore) -> None:
         """Register a `ReplicaStore`, and make it lead the partitions that are already assigned to it."""
+        self.stopped.pop(store.replica, None)
         super().add(store)
         for partition in self._members.wanted:
             assignment = self._map.names[partition]
@@ -85,6 +88,10 @@ class NodeHost(ReplicaHost):
 
     def remove(self, replica: ReplicaId) -> ReplicaStore | None:
         store = super().remove(replica)
+        voters = {voter for members in self._voters.values() for voter in members.voters}
+        self.stopped = {each: left for each, left in self.stopped.items() if each in voters}
+        if store is not None:
+            self.stopped[replica] = store
         self._show_healthy()
         return store
 

@@ -33,7 +33,7 @@ from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.shared_page import Words
 
-__all__ = ["UNREAD", "LocalReads"]
+__all__ = ["UNREAD", "LocalReads", "ReplicaFiles"]
 
 UNREAD: Final = object()
 """The sentinel that `LocalReads.read` returns if the local replicas cannot serve a read, so the caller must use the leader."""
@@ -94,7 +94,7 @@ class LocalReads:
                 if index_in(indexes, partition) != index:
                     self._ask_last(other)
                     return UNREAD
-        catalog = SqlCatalog(_Files(files, self._thread))
+        catalog = SqlCatalog(ReplicaFiles(files, self._thread))
         try:
             return await self._thread.run(partial(getattr(catalog, name), **arguments))
         except (FileFault, DriveUnavailable):
@@ -186,7 +186,7 @@ class _OtherNode:
         return b""
 
 
-class _Files:
+class ReplicaFiles:
     """Maps the partitions of one local read to their catalog files, which were confirmed to be up to date.
 
     Each lookup tells the read thread which file is in use, so that a hang or an error can be attributed to that file.

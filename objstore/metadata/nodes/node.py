@@ -65,6 +65,7 @@ class CatalogNode:
         self.host.quorum_reads.register(router)
         self.host.board.register(router)
         self._local_partitions.register(router)
+        self.catalog.leaderless.register(router)
         self.coordination.register(router)
         self.availability.register(router)
         self.replication_status.register(router)

@@ -39,6 +39,7 @@ from objstore.consensus import (
     Snapshot,
 )
 from objstore.consensus.messages import AppendRequest, InstallSnapshot
+from objstore.consensus.positions import LogPosition
 from objstore.consensus.progress import SNAPSHOT
 from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.events import (
@@ -183,6 +184,10 @@ class ReplicaMachine:
         """Return the metadata for a Raft snapshot of a partition. None if its replica is not loaded or has an apply backlog."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
+
+    def position(self, partition: PartitionId, *, is_running: bool) -> LogPosition | None:
+        replica = self._replicas.get(partition)
+        return replica and replica.log.position(can_read=is_running and not replica.behind)
 
     def log_of(self, partition: PartitionId) -> PartitionLog | None:
         replica = self._replicas.get(partition)

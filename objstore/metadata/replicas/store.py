@@ -28,6 +28,7 @@ from typing import Final, TypeVar, cast
 import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
+from objstore.consensus.positions import LogPosition
 from objstore.metadata.batching import CommitBatching
 from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.replicas.events import (
@@ -313,6 +314,12 @@ class ReplicaStore:
 
         await self._await_writer(done, InspectLogs(run_inspection))
         return found[0]
+
+    async def position(self, partition: PartitionId) -> LogPosition | None:
+        """Return where a replica's log ends. That is still known after the store has failed and its writer has exited."""
+        if self.is_over:
+            return self._machine.position(partition, is_running=False)
+        return await self.inspect_logs(lambda _: self._machine.position(partition, is_running=True))
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
         """Call `change` with the write connection, on the writer thread between transactions."""

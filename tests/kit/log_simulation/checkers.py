@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.consensus import Entry, EntryKind, Membership, PartitionLog, ReplicaId
+from objstore.consensus.positions import current_replicas
 from objstore.consensus.quorum import majority_size
 from objstore.consensus.ready import LEADER
 from tests.kit.log_access import held_entries
@@ -52,6 +53,7 @@ class Checkers:
         "epochs",
         "histories",
         "last_commit_at",
+        "logs",
         "settled",
     )
 
@@ -66,6 +68,8 @@ class Checkers:
         self.last_commit_at = 0
         self.epochs = 0
         """How many epochs were led."""
+        self.logs: dict[ReplicaId, PartitionLog] = {}
+        """The latest log of each replica. One that has crashed can still report its position."""
         self.settled: dict[ReplicaId, tuple[int, int]] = {}
         """The index and the number of voters that each replica has published for local reads."""
         self._commit_epochs: dict[int, int] = {}
@@ -139,6 +143,15 @@ class Checkers:
                 self._check_settled()
         else:
             self.settled.pop(log.replica, None)
+
+    def check_positions(self) -> None:
+        """A read without a leader that begins now must see every acknowledged write."""
+        logs = list(self.logs.values())
+        del logs[self.acknowledged % len(logs)]  # One replica does not respond.
+        found = [one for log in logs if (one := log.position(can_read=True))]
+        for replica in current_replicas(found):
+            if self.logs[replica].applied_index < self.acknowledged:
+                raise Violation("leaderless reads", f"{replica} lacks entry {self.acknowledged}")
 
     def _check_settled(self) -> None:
         published = list(self.settled.values())

@@ -115,7 +115,7 @@ class SimReplica:
             self.cluster.lose(self)
             return
         self.checkers.written(self.disk.entries, self.disk.compacted[1])
-        self.log = self.cluster.parts.log(self.config, state)
+        self.log = self.checkers.logs[self.name] = self.cluster.parts.log(self.config, state)
         self.machine = self.disk.machine.restored()
         self.applied = state.applied
         self.membership: Membership = state.membership
@@ -421,6 +421,7 @@ class SimReplica:
         epoch, attempt = waiting
         if epoch == entry.epoch:
             self.checkers.acknowledged = max(self.checkers.acknowledged, entry.index)
+            self.checkers.check_positions()
             attempt.client.answered(attempt, answer)
         else:
             attempt.client.failed(attempt)
