@@ -44,6 +44,7 @@ SERVER_USES = {
     ("objstore/jobs/rewrap.py", "RewrapKey"),
     # These use the base class only to annotate their own server commands.
     ("objstore/jobs/rebalance.py", "Command"),
+    ("objstore/jobs/rewrite.py", "Command"),
     ("objstore/service/spread_deletion.py", "Command"),
 }
 SERVER_WRITERS = {
