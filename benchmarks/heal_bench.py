@@ -4,9 +4,11 @@
     PYTHONPATH=. python benchmarks/heal_bench.py --kib 8192               # large objects
     PYTHONPATH=. python benchmarks/heal_bench.py --kib 8192 --nodes 6     # erasure coding
     PYTHONPATH=. python benchmarks/heal_bench.py --nodes 1 --drives 3     # one server with several directories
+    PYTHONPATH=. python benchmarks/heal_bench.py --kib 8192 --nodes 4 --drives 4 --remove     # 8+4, and a lost node is removed
 
 Clients write for some seconds. Then the last node is replaced by an empty one, once while the store is idle and once under load,
-and a node is added. A single server replaces and adds a directory instead. Each rate includes the job's catalog scans.
+and a node is added. A single server replaces and adds a directory instead. With `--remove`, the last node is stopped before
+the addition and removed after it, so that the rebalance has to decode its shards. Each rate includes the job's catalog scans.
 
 It exits with 1 if a job is slower than half the write rate, or the clients keep less than 80% of their throughput.
 """
@@ -22,6 +24,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -118,11 +121,16 @@ class Store(MixedCluster):
         wait_until(lambda: self.count_logged("rebuild_started") > started, self.log_tails)
         return lambda: self.count_logged("missed=0") > ended
 
-    def grow(self) -> Run:
+    def grow(self, *, removes: bool) -> Run:
         """Add a node or a directory, and time the rebalance."""
         if self.last:
             self.launch(self.last + 1)
+            if removes:
+                self.stop(self.last)
             self.admin(0, "nodes", "POST", {"add": self.peer_address(self.last + 1)})
+            if removes:
+                remove = partial(self.cluster_command, 0, "remove", self.peer_address(self.last))
+                wait_until(lambda: remove().returncode == 0, self.log_tails)
         else:
             self.stop(0)
             self._drives += 1
@@ -139,7 +147,7 @@ def after(seconds: float) -> Callable[[], bool]:
     return lambda: time.monotonic() > end_s
 
 
-def measure(store: Store, write_s: float) -> bool:
+def measure(store: Store, write_s: float, *, removes: bool) -> bool:
     """Print the figures, and return whether they meet the targets."""
 
     def show(label: str, run: Run) -> None:
@@ -175,7 +183,7 @@ def measure(store: Store, write_s: float) -> bool:
     print(f"clients during a rebuild{during.rate:8.1f} objects/s, {kept:.0%} of before ({note})")
     wait_until(is_rebuilt, store.log_tails, TIMEOUT_S)
 
-    moved = store.grow()
+    moved = store.grow(removes=removes)
     show("rebalance", moved)
     is_fast = min(rebuilt.rate, moved.rate) >= RATE_SHARE_MIN * written.rate
     return is_fast and kept >= THROUGHPUT_SHARE_MIN
@@ -187,12 +195,13 @@ def main() -> int:
     parser.add_argument("--drives", type=int, default=1, help="directories of each node")
     parser.add_argument("--kib", type=int, default=128, help="object size")
     parser.add_argument("--seconds", type=float, default=12.0, help="how long the clients write")
+    parser.add_argument("--remove", action="store_true", help="the added node replaces a lost one")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(prefix="objstore-heal-") as folder,
         Store(Path(folder), options.nodes, options.drives, options.kib * 1024) as store,
     ):
-        return int(not measure(store, options.seconds))
+        return int(not measure(store, options.seconds, removes=options.remove))
 
 
 if __name__ == "__main__":
