@@ -3,13 +3,18 @@
 The wait ends when all shards are stored, or when the block is durable and the grace period for stragglers is over. In-flight
 writes are never cancelled, because a cancelled write may still happen. They finish in the background, and a shard stored after
 the decision is removed unless the extent references it.
+
+A drive counts as slow only in comparison with the others. When all drives have long queues, as hard disks do under many uploads,
+handoff writes, fallbacks and repairs would only make them longer.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 
@@ -24,9 +29,13 @@ from objstore.storage import NewShard
 
 __all__ = ["BlockWriter", "WriteTimes"]
 
+_SAMPLES_COUNT: Final = 64
+_SLOW_FACTOR: Final = 3
+"""A shard write is slow if it takes this many times the median of the latest ones."""
+
 
 class WriteTimes(msgspec.Struct, frozen=True):
-    """The timeouts of a block write."""
+    """The timeouts of a block write. While the drives are busy, the first two grow within the deadline."""
 
     slow_s: float = 3.0
     """After this time, the missing shards of a block that is not yet durable are also sent to handoff drives."""
@@ -43,6 +52,7 @@ class BlockWriter:
         self._drives = drives
         self._background = background
         self._times = times
+        self._latencies_s: deque[float] = deque([0.0] * _SAMPLES_COUNT, maxlen=_SAMPLES_COUNT)
 
     async def write(  # noqa: PLR0913 - the placement of one block
         self,
@@ -66,7 +76,7 @@ class BlockWriter:
             await self._write_alone(homes[0], shards)
             return ()
         core = BlockWrite(header.scheme, homes, spares, nodes, zones, tolerance)
-        flight = _Flight(core, shards, self._drives, self._background)
+        flight = _Flight(core, shards, self._drives, self._background, self._latencies_s.append)
         try:
             await self._wait(core, flight, has_other_way=has_other_way)
         except BaseException:
@@ -87,17 +97,29 @@ class BlockWriter:
             raise DriveUnavailable("drive did not respond in time", drive=drive_id) from error
 
     async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
+        times, left_s = self._times, self._times.deadline_s
         flight.send_all(core.start())
-        times = self._times
-        await flight.until(_is_decided, times.slow_s)
-        # A handoff drive can be silent too, so there is a second round.
-        last_s = times.deadline_s - 2 * times.slow_s
-        for wait_s in (times.slow_s,) if has_other_way else (times.slow_s, last_s):
-            if not _is_decided(core):
-                flight.send_all(core.on_slow())
-                await flight.until(_is_decided, wait_s)
+        left_s -= await self._until_slow(flight, _is_decided, times.slow_s, left_s / 2)
+        if not _is_decided(core):
+            flight.send_all(core.on_slow())
+            left_s -= await self._until_slow(flight, _is_decided, times.slow_s, left_s)
+        if not (_is_decided(core) or has_other_way):
+            flight.send_all(core.on_slow())  # A handoff drive can be silent too.
+            await flight.until(_is_decided, left_s)
         if core.is_durable:
-            await flight.until(lambda core: core.is_settled, self._times.grace_s)
+            await self._until_slow(flight, lambda core: core.is_settled, times.grace_s, left_s / 2)
+
+    async def _until_slow(
+        self, flight: _Flight, condition: Callable[[BlockWrite], bool], step_s: float, max_s: float
+    ) -> float:
+        """Wait one step for the condition, and more steps while the writes are not slow. Return the time of those steps."""
+        waited_s = step_s
+        while not await flight.until(condition, step_s):
+            median_s = sorted(self._latencies_s)[_SAMPLES_COUNT // 2]
+            if waited_s >= _SLOW_FACTOR * median_s or waited_s + step_s > max_s:
+                break
+            waited_s += step_s
+        return waited_s
 
 
 class _Flight:
@@ -109,8 +131,10 @@ class _Flight:
         shards: Sequence[NewShard],
         drives: Drives,
         background: Background,
+        note_latency: Callable[[float], None],
     ) -> None:
         self._core = core
+        self._note_latency = note_latency
         self._shards = shards
         self._drives = drives
         self._background = background
@@ -122,10 +146,10 @@ class _Flight:
         for send in sends:
             self._background.start(partial(self._send, send))
 
-    async def until(self, condition: Callable[[BlockWrite], bool], timeout_s: float) -> None:
-        """Wait until the condition holds or the timeout expires."""
+    async def until(self, condition: Callable[[BlockWrite], bool], timeout_s: float) -> bool:
+        """Wait until the condition holds or the timeout expires. Return whether it holds."""
         if condition(self._core):
-            return
+            return True
         loop = asyncio.get_running_loop()
         waiter = loop.create_future()
         self._wait = condition, waiter
@@ -135,6 +159,7 @@ class _Flight:
         finally:
             timer.cancel()
             self._wait = None
+        return condition(self._core)
 
     def accept(self) -> None:
         """Finish a durable block: remove duplicate shards, and keep late ones only at their recorded location."""
@@ -148,6 +173,8 @@ class _Flight:
         self._remove(self._core.stored())
 
     async def _send(self, send: Send) -> None:
+        clock = asyncio.get_running_loop().time
+        begun_s = clock()
         try:
             drive = self._drives.get(send.drive)
             if drive is None:
@@ -158,6 +185,7 @@ class _Flight:
             if self._kept is None:
                 self.send_all(sends)
         else:
+            self._note_latency(clock() - begun_s)
             self._core.on_stored(send)
             if self._kept is not None and send not in self._kept:
                 self._remove((send,))
