@@ -353,7 +353,8 @@ class StorageSettings:
         "needs erasure coding, and 64 MiB at least three data shards. A code with more than four data shards uses larger "
         "blocks: a quarter of this size for each data shard, up to 1 MiB, and up to half again to avoid a short last block.",
         default=4 * MIB,
-        danger="Each in-flight upload buffers about two blocks, and their parity. When few uploads run, they share up to 24 MiB more.",
+        danger="Each in-flight upload buffers about two blocks, and their parity. When few uploads run, they "
+        "share up to 24 MiB more.",
         least=64 * KIB,
         most=64 * MIB,
     )

@@ -31,9 +31,9 @@ def send_sealed(
 ) -> None:
     """Send the ciphertext of a payload, then its tag. The key must never be used again."""
     cipher = _cipher(key).encryptor()
-    for part in map(memoryview, payload):
+    for part in payload:
         for start in range(0, len(part), len(scratch)):
-            size = cipher.update_into(part[start : start + len(scratch)], scratch)
+            size = cipher.update_into(memoryview(part)[start : start + len(scratch)], scratch)
             socket.socket.sendall(connected, scratch[:size])
     cipher.finalize()
     socket.socket.sendall(connected, cipher.tag)
