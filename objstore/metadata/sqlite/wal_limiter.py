@@ -38,6 +38,12 @@ It is enough for one checkpoint of new pages, and for the deletes after it.
 """
 IDLE_S: Final = 0.5
 """How long the catalog writer must be idle before it checkpoints the whole WAL."""
+_IDLE_FACTOR: Final = 50
+_SLOW_IDLE_S_MAX: Final = 5.0
+"""The wait grows to `_IDLE_FACTOR` times the duration of the last idle checkpoint, up to this limit.
+
+A checkpoint costs about 10 seeks, which a hard disk would otherwise spend after nearly every large upload.
+"""
 RECLAIM_PAUSE_S: Final = 0.25
 RECLAIM_PAUSE_FACTOR: Final = 4
 """Under load, the pause after a step of reclamation is this many times the step's duration, and at least `RECLAIM_PAUSE_S`."""
@@ -62,6 +68,7 @@ class WalLimiter:
         self._pages: int = wal_size_bytes(connection) // self._page_bytes
         self._due_bytes = CHECKPOINT_BYTES
         self._look_at_s = 0.0
+        self._slow_idle_s = 0.0
         self._has_backlog = False
         self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
@@ -98,9 +105,9 @@ class WalLimiter:
     @property
     def wait_s(self) -> float | None:
         """Seconds after which an idle writer should run maintenance, or None if there is nothing to do."""
-        if self._free_pages.is_due or not self.is_empty:
+        if self._free_pages.is_due:
             return IDLE_S
-        return self._ballast.wait_s
+        return self._ballast.wait_s if self.is_empty else max(IDLE_S, self._slow_idle_s)
 
     @property
     def growth_bytes(self) -> int:
@@ -112,7 +119,9 @@ class WalLimiter:
 
         The writer calls this when it is idle. The release of free pages stops early if `has_writes` reports a waiting write.
         """
-        self.restart()
+        started = monotonic()
+        if self.restart():
+            self._slow_idle_s = min(_IDLE_FACTOR * (monotonic() - started), _SLOW_IDLE_S_MAX)
         self.reclaim(has_writes)
         self._ballast.allocate_if_due()
 

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from contextlib import closing
+from itertools import count
 
+import pytest
+
+from objstore.metadata.sqlite import wal_limiter
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.wal_limiter import CHECKPOINT_BYTES, CHECKPOINT_STEP_BYTES, WalLimiter
 from objstore.observability.catalog_stats import CatalogStats
@@ -92,3 +96,14 @@ def test_wal_keeps_its_disk_blocks_after_a_full_drive_has_forced_the_ballast_fil
         wal.truncate()
         assert wal.is_empty
         assert size_of(path) > 300_000
+
+
+@pytest.mark.parametrize(("checkpoint_s", "wait_s"), [(0.002, 0.5), (0.06, 3.0), (10.0, 5.0)])
+def test_idle_checkpoints_are_rarer_on_a_drive_where_they_take_long(
+    monkeypatch, connection, wal, checkpoint_s, wait_s
+):
+    monkeypatch.setattr(wal_limiter, "monotonic", count(0.0, checkpoint_s).__next__)
+    write(connection, 1, 100)
+    wal.maintain(lambda: False)
+    write(connection, 2, 100)
+    assert wal.wait_s == pytest.approx(wait_s)
