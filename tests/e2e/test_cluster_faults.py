@@ -4,6 +4,9 @@ Each fault lasts until the cluster has reacted to it and has served the clients 
 test's parameter occurs once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and all
 faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and OBJSTORE_FAULTS=slow,broken
 selects faults.
+
+OBJSTORE_LAYOUT=4x4 or 3x4 gives that many nodes four drives each. Such a cluster starts on the current code, with its default
+erasure code. A drive fault then affects one of the node's drives, and in the end all fallback data must have been converted.
 """
 
 from __future__ import annotations
@@ -24,7 +27,8 @@ from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.sqlite.ballast import SUFFIX as BALLAST_SUFFIX
-from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
+from tests.kit.machines.cluster_steps import MULTI_DRIVE_STEPS, STEPS, Workload, start_and_upgrade
+from tests.kit.machines.coded_cluster import CODES, queued_repairs, scheme_of
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.loop_drives import LoopDrives
@@ -35,7 +39,7 @@ from tests.tiers import extended
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
-NODES = 3
+NODES, DRIVES = map(int, os.environ.get("OBJSTORE_LAYOUT", "3x1").split("x"))
 SIZE_MIB = 3072
 BUCKET = "faults"
 QUIET_S = 300.0
@@ -70,16 +74,16 @@ pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(900 + 2 * SECON
 
 @pytest.fixture
 def cluster(etcd_program, tmp_path):
-    """Give machines with a drive each, and a spare one."""
+    """Give machines with their drives, and a spare one."""
     require("machines")
     require("drives")
     (tmp_path / "sitecustomize.py").write_text(CHANGED)
     with (
         Hosts(NODES + 1) as hosts,
-        LoopDrives(tmp_path, count=NODES + 1, size_mib=SIZE_MIB) as drives,
-        DocumentedCluster(hosts, tmp_path, drives.directories) as cluster,
+        LoopDrives(tmp_path, count=(NODES + 1) * DRIVES, size_mib=SIZE_MIB) as drives,
+        DocumentedCluster(hosts, tmp_path, drives.directories, founders=NODES) as cluster,
     ):
-        cluster.drives = drives
+        cluster.drives, cluster.drive_choice = drives, random.Random(SEED)
         for number in range(NODES + 1):
             clock = tmp_path / f"ahead-{number}"
             clock.write_text("0")
@@ -136,23 +140,37 @@ def mistaken(cluster, victim, _):
     set_clock(cluster, victim, 0)
 
 
+def drive_of(cluster, node):
+    return node * DRIVES + cluster.drive_choice.randrange(DRIVES)
+
+
 @contextmanager
 def full(cluster, victim, _):
     """Somebody else's files take all the room, and go again."""
-    cluster.drives.fill(victim)
+    drive = drive_of(cluster, victim)
+    cluster.drives.fill(drive)
     yield
-    cluster.drives.make_room(victim)
+    cluster.drives.make_room(drive)
 
 
 @contextmanager
 def broken(cluster, victim, _):
     """A drive that can only be read any more, until somebody has it repaired and starts its machine again."""
-    cluster.drives.fail_read_only(victim)
+    drive = drive_of(cluster, victim)
+    cluster.drives.fail_read_only(drive)
     yield
     cluster.kill(victim)
-    cluster.drives.repair(victim)
+    cluster.drives.repair(drive)
     cluster.start(victim)
     cluster.wait_ready(victim)
+
+
+@contextmanager
+def swapped(cluster, victim, _):
+    """A node that is switched off, and returns with an empty drive in place of one."""
+    with killed(cluster, victim, _):
+        yield
+        cluster.drives.wipe(drive_of(cluster, victim))
 
 
 @contextmanager
@@ -186,10 +204,12 @@ def slow(cluster, victim, _):
 
 
 ALL_FAULTS = (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
+if DRIVES > 1:
+    ALL_FAULTS += (swapped,)
 SELECTED = os.environ.get("OBJSTORE_FAULTS", "")
 RUNS = (
     [SELECTED or ",".join(fault.__name__ for fault in ALL_FAULTS)]
-    if SELECTED or SECONDS
+    if SELECTED or SECONDS or DRIVES > 1
     else ["full,cut_off,stopped", extended("broken,mistaken,parted")]
 )
 
@@ -233,8 +253,18 @@ def outgrow_catalog(cluster, victim, other):
     wait_until(write_and_count, cluster.log_tails, accept=lambda count: count == 0)
 
 
+def write_to_all_drives(cluster, node):
+    """Each object has shards on three of a node's four drives. No request is retried."""
+    s3 = cluster.client(node)
+    for number in range(8):
+        s3.put_object(Bucket=BUCKET, Key=f"wide-{number}", Body=bytes(600_000))
+
+
 def wait_for_reaction(cluster, fault, victim, other):
     """Wait until the cluster has detected the fault, and has moved the partition leaders that the fault disables."""
+    if fault in (full, broken) and DRIVES > 1:  # The node keeps its other drives.
+        write_to_all_drives(cluster, other)
+        return
     if fault is full:
         outgrow_catalog(cluster, victim, other)
     if fault is mistaken:
@@ -255,7 +285,7 @@ def fault_step(fault, chance):
     """Return a step that applies a fault to random nodes, and waits until the cluster has recovered."""
 
     def step(cluster, load):
-        victim, other = chance.sample(range(NODES), 2)
+        victim, other = chance.sample(cluster.nodes, 2)
         extra_s = chance.uniform(0.0, 15.0) if SECONDS else 0.0
         troubled = {victim, other} if fault in (deaf, parted) else {victim}
         spared = {str(number) for number in cluster.nodes if number not in troubled}
@@ -282,13 +312,14 @@ def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, 
     chance, until = random.Random(SEED), time.monotonic() + SECONDS
     faults = [fault for fault in ALL_FAULTS if fault.__name__ in names.split(",")]
     steps, loads = [fault_step(fault, chance) for fault in faults], []
-    if SECONDS:
+    if SECONDS and DRIVES == 1:
         loads.append(
             start_and_upgrade(cluster, extract_release(tmp_path / "release", "d37f80e8"), pattern)
         )
         steps += STEPS
     else:
-        cluster.follow("Start a cluster")
+        cluster.bootstrap()
+        steps += MULTI_DRIVE_STEPS if SECONDS else ()
     with Workload(cluster, pattern, BUCKET, clients="ab", pause_s=0.15) as load:
         for step in chance.sample(steps, len(steps)):
             load.play(step)
@@ -298,6 +329,27 @@ def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, 
     for each in (*loads, load):
         each.verify()
     wait_until(lambda: cluster.ask("check"), accept=lambda done: done.returncode == 0, every_s=3)
+    if DRIVES > 1:
+        wait_until(lambda: unconverted(cluster), accept=lambda left: not left, every_s=3)
+        wait_until(lambda: not queued_repairs(cluster), cluster.log_tails, every_s=1)
+    else:
+        check_damage_is_reported(cluster)
+
+
+def unconverted(cluster):
+    """Return the objects that do not have the default scheme for their size."""
+    s3 = cluster.client(0)
+    return [
+        (bucket, item["Key"], scheme)
+        for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"])
+        for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+        for item in page.get("Contents", ())
+        if (scheme := scheme_of(cluster, bucket, item["Key"]))
+        != CODES[NODES].expected(item["Size"])
+    ]
+
+
+def check_damage_is_reported(cluster):
     missing, damaged = shards_of_new_objects(cluster, 1, count=2)
     missing.unlink()
     damaged.write_bytes(damaged.read_bytes()[:-1])

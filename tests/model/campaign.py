@@ -17,7 +17,7 @@ from tests.kit.s3_twin.arena import quick_directory
 from tests.model.client import ROOT, SECRET, USER
 from tests.model.clock import MovedClock
 from tests.model.machine import Machine
-from tests.model.store import SHAPES, Shape, Store
+from tests.model.store import INLINE_BYTES, SHAPES, Shape, Store
 from tests.model.wire import KMS_KEYS
 
 STEPS = 24
@@ -157,5 +157,7 @@ def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
         )  # A backup would wait for every disk of the machine.
         patch.setattr("objstore.integrity.scrub.throttle.pause_after", lambda *_, **__: 0.0)
         patch.setattr("objstore.cli.scrub._POLL_S", 0.01)
+        if shape == "coded":  # Otherwise all objects of the model would be small enough for copies.
+            patch.setattr("objstore.replication.store.SMALL_BYTES_MAX", 2 * INLINE_BYTES)
         with closing(Campaign(SHAPES[shape], home, MovedClock(patch), etcd_url, log)) as campaign:
             yield campaign

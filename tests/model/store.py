@@ -49,7 +49,7 @@ class Shape(NamedTuple):
     """Of each node."""
 
 
-SHAPES = {"one": Shape(1, 1), "four": Shape(1, 4), "cluster": Shape(3, 1)}
+SHAPES = {"one": Shape(1, 1), "four": Shape(1, 4), "cluster": Shape(3, 1), "coded": Shape(3, 4)}
 
 
 class Result(NamedTuple):

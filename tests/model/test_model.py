@@ -12,7 +12,7 @@ from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
 from tests.model.rules.damage import Damage
 from tests.model.rules.encryption import Encryption
-from tests.model.rules.healing import Healing
+from tests.model.rules.healing import Healing, has_choice_of_code
 from tests.model.rules.lifecycle import Lifecycle
 from tests.model.rules.limits import Limits
 from tests.model.rules.locks import Locks
@@ -46,19 +46,19 @@ REQUESTS = [
 OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
 ONE_DIRECTORY_IN_CI = pytest.mark.parametrize(
-    "shape", ["one", extended("four"), extended("cluster")]
+    "shape", ["one", extended("four"), extended("cluster"), extended("coded")]
 )
-"""CI runs the other shapes in `test_requests_and_operations`."""
+"""CI runs `four` and `cluster` in `test_requests_and_operations`."""
 
 
-@pytest.fixture(params=SHAPES)
+@pytest.fixture(params=["one", "four", "cluster", extended("coded")])
 def shape(request):
     return request.param
 
 
 @pytest.fixture
 def campaign(shape, request):
-    etcd_url = request.getfixturevalue("etcd").url if shape == "cluster" else ""
+    etcd_url = request.getfixturevalue("etcd").url if SHAPES[shape].nodes > 1 else ""
     with open_campaign(shape, etcd_url) as campaign:
         yield campaign
     print(f"\n{request.node.name}: {campaign.report()}")  # noqa: T201 - the evidence of a long run
@@ -76,7 +76,7 @@ def run(campaign, subjects, sequences):
 
 @ONE_DIRECTORY_IN_CI
 def test_requests(campaign, shape):
-    run(campaign, REQUESTS, {"one": 100, "four": 16, "cluster": 4}[shape])
+    run(campaign, REQUESTS, {"one": 100, "four": 16, "cluster": 4, "coded": 4}[shape])
     if campaign.sequences >= 100:  # A rule that is never chosen would find nothing.
         assert campaign.unused_rules(chosen(REQUESTS)) == set()
 
@@ -109,13 +109,16 @@ def heal_shared_data(campaign):
     machine.delete(ROOT, delete_object, "kept/a")
     machine.take_snapshot(ROOT)
     machine.delete(ROOT, delete_object, "docs/a")
+    if has_choice_of_code(machine):
+        for goal in ("two-nodes", "node", "node+drive"):
+            machine.choose_code(goal)
     machine.add_drive()
     machine.replace_drive(1)
 
 
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
-    run(campaign, OPERATIONS + REQUESTS, {"one": 10, "four": 4, "cluster": 2}[shape])
+    run(campaign, OPERATIONS + REQUESTS, {"one": 10, "four": 4, "cluster": 2, "coded": 2}[shape])
     heal_shared_data(campaign)
 
 
@@ -128,4 +131,4 @@ def test_warehouses(campaign):
 @ONE_DIRECTORY_IN_CI
 def test_replication(campaign, shape):
     """It runs apart from the other subjects, because each sequence waits about a second for its replicas."""
-    run(campaign, [Replication, Rename], {"one": 4, "four": 1, "cluster": 1}[shape])
+    run(campaign, [Replication, Rename], {"one": 4, "four": 1, "cluster": 1, "coded": 1}[shape])

@@ -20,7 +20,15 @@ from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.waiting import wait_until
 
-__all__ = ["CONFIG", "STEPS", "Workload", "roll_back_etcd", "start_and_upgrade", "upgrade_etcd"]
+__all__ = [
+    "CONFIG",
+    "MULTI_DRIVE_STEPS",
+    "STEPS",
+    "Workload",
+    "roll_back_etcd",
+    "start_and_upgrade",
+    "upgrade_etcd",
+]
 
 CONFIG: Final = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=60)
 """A retried call could take effect twice, which a history cannot express."""
@@ -168,7 +176,8 @@ def lose_etcd(cluster: DocumentedCluster, load: Workload) -> None:
     load.begin("lose etcd in a power failure", set())
     for number in cluster.nodes:
         cluster.kill(number)
-        shutil.rmtree(cluster.directory(number) / "cluster" / "etcd")
+        if (member := cluster.directory(number) / "cluster" / "etcd").exists():
+            shutil.rmtree(member)
     for number in cluster.nodes:
         cluster.start(number)
     wait_until(cluster.are_connected, "the nodes to connect")
@@ -223,3 +232,5 @@ STEPS: Final = (
     lose_two_nodes,
     lose_all_nodes,
 )
+MULTI_DRIVE_STEPS: Final = (add_and_retire, replace, lose_etcd)
+"""The other steps are written for three copies, or for one directory per node."""

@@ -41,12 +41,23 @@ def procedures() -> dict[str, list[str]]:
 
 
 class DocumentedCluster(MixedCluster):
-    """Four hosts, none of them started. `node1` in the manual is number 0. Every node is a new process with default constants."""
+    """The founders and a spare host, none of them started. `node1` in the manual is number 0.
+
+    Every node is a new process with default constants.
+    """
 
     def __init__(
-        self, places: Hosts | Loopback, folder: Path, directories: Sequence[Path] = ()
+        self,
+        places: Hosts | Loopback,
+        folder: Path,
+        directories: Sequence[Path] = (),
+        *,
+        founders: int = _FOUNDERS,
     ) -> None:
+        """`directories` are divided evenly among the hosts. Further founders follow `node4`, which stays the spare host."""
         super().__init__(folder, nodes=_FOUNDERS)
+        hosts = range(founders + 1)
+        self.nodes = [number for number in hosts if number != _FOUNDERS]
         self.places = places
         self.secret = self._etc(0) / "objstore.key"
         self.environment: dict[int, dict[str, str]] = defaultdict(dict)
@@ -56,22 +67,29 @@ class DocumentedCluster(MixedCluster):
         self.etcd_package = find_etcd()
         """The executable that new nodes have, and that `apt install` installs."""
         self.covered: set[str] = set()
-        self._directories = directories or [folder / f"node-{n}" for n in range(_FOUNDERS + 1)]
-        for number in range(_FOUNDERS + 1):
+        self._directories = directories or [folder / f"node-{n}" for n in hosts]
+        self._drives = len(self._directories) // len(hosts)
+        for number in hosts:
             self.install(number)
 
     def directory(self, number: int) -> Path:
-        return self._directories[number]
+        return self.directories(number)[0]
 
     def directories(self, node: int) -> list[Path]:
-        return [self.directory(node)]
+        return list(self._directories[node * self._drives : (node + 1) * self._drives])
 
     def install(self, number: int) -> None:
         """Write the settings file of the manual, with the address of this node."""
         (printed,) = re.findall(r"```toml\n(.*?)```", _MANUAL.read_text(), re.DOTALL)
         settings = printed.replace('address = "10.0.0.1:', f'address = "10.0.0.{number + 1}:')
-        self._etc(number).mkdir(exist_ok=True)
-        self.directory(number).mkdir(exist_ok=True)
+        lists = {
+            "join": [f"10.0.0.{node + 1}" for node in self.nodes],
+            "dirs": [*map(str, self.directories(number))],
+        }
+        for name, values in lists.items():
+            settings = re.sub(rf"(?m)^{name} = .*", f"{name} = {json.dumps(values)}", settings)
+        for directory in (self._etc(number), *self.directories(number)):
+            directory.mkdir(exist_ok=True)
         (self._etc(number) / "objstore.toml").write_text(self._localize(settings, number))
         self.install_etcd(number)
 
@@ -102,6 +120,17 @@ class DocumentedCluster(MixedCluster):
         if code != CURRENT:
             environment["PYTHONPATH"] = str(code)
         self.processes[node] = self._spawn(node, [*program, "serve", *options], environment)
+
+    def bootstrap(self) -> None:
+        """Start the cluster as the manual does, or in the same way if it has more founders than that of the manual."""
+        if len(self.nodes) == _FOUNDERS:
+            self.follow("Start a cluster")
+            return
+        self._execute(0, "(umask 077 && objstore-node cluster secret > /etc/objstore.key)")
+        for node in self.nodes[1:]:
+            shutil.copy2(self.secret, self._etc(node))
+        self.start_all()
+        self._execute(0, "objstore-node cluster wait")
 
     def _prefix(self, node: int) -> Sequence[str]:
         return self.places.prefix(node)
@@ -144,8 +173,8 @@ class DocumentedCluster(MixedCluster):
         )
 
     def wipe(self, number: int) -> None:
-        """Empty the data directory of a stopped node."""
-        for entry in self.directory(number).iterdir():
+        """Empty the data directories of a stopped node."""
+        for entry in [entry for one in self.directories(number) for entry in one.iterdir()]:
             (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
 
     def _execute(self, number: int, command: str) -> str:

@@ -1,4 +1,4 @@
-"""Replaced and added drives. The rebuild and the rebalance report no loss, and shared data stays shared."""
+"""Replaced and added drives, and changes of the erasure code. Healing reports no loss, and shared data stays shared."""
 
 from __future__ import annotations
 
@@ -10,10 +10,14 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition
 
 from tests.model.client import ROOT
-from tests.model.invariants import READ_BACK, require
+from tests.model.invariants import DRY_RUN, READ_BACK, require
 from tests.model.machine import has_objects, pick, picks, step
 from tests.model.physical import without_growth
 from tests.model.rules.objects import Objects
+
+
+def has_choice_of_code(machine):
+    return machine.store.is_cluster and machine.store.shape.directories > 1
 
 
 class Healing(Objects):
@@ -51,6 +55,29 @@ class Healing(Objects):
                     (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
             store.wait_until(self._is_rebuilt, "the drive is rebuilt")
         self._require_whole()
+
+    @precondition(lambda self: has_choice_of_code(self) and has_objects(self))
+    @step(at_most=2, goal=st.sampled_from(["node", "two-nodes", "node+drive"]))
+    def choose_code(self, goal):
+        store, words = self.store, ("tolerance", f"--survive={goal}", "--json")
+        before, predicted = self._ring_version(), store.admin_command(*words, "--dry-run")
+        require(self._ring_version() == before, DRY_RUN, "the dry run has published a ring")
+        with without_growth(store, self.began_ms, "the conversion"):
+            chosen = store.admin_command(*words)
+            require(chosen.code == 0, READ_BACK, f"the choice of {goal} ends with {chosen}")
+            plans = [json.loads(one.stdout) for one in (predicted, chosen)]
+            require(plans[0] == plans[1], DRY_RUN, f"the dry run and the run differ: {plans}")
+            store.wait_until(self._is_balanced, "the conversion has ended")
+        code = plans[1]["scheme"].split()[0] if goal != "two-nodes" else "1+2"
+        for version in self.bucket.visible():
+            found = self.root.admin("GET", "explain", bucket=self.bucket.name, key=version.key)
+            scheme = found.json()["scheme"]
+            is_right = scheme in {None, code} or version.storage_class != "STANDARD"
+            require(is_right, READ_BACK, f"{version.key} has {scheme} instead of {code}")
+        self._require_whole()
+
+    def _ring_version(self):
+        return self.root.admin("GET", "cluster").json()["ring"]["version"]
 
     def _require_whole(self):
         scrub = self.store.admin_command("scrub", "start", self.bucket.name, "--wait", "--json")
