@@ -18,15 +18,11 @@ __all__ = ["ToleranceRequest", "tolerance_operations"]
 class ToleranceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A choice of the store's tolerance."""
 
-    tolerance: Literal[1, 2] | None = None
-    """How many nodes, or drives of a standalone server, may fail at the same time. Null keeps the current choice."""
+    tolerance: Literal[1, 2]
+    """How many nodes, or drives of a standalone server, may fail at the same time."""
     is_dry_run: bool = False
     data: Literal["node", "node+drive", "two-nodes"] | None = None
     """What the object data of a cluster must survive. The best erasure code for it is chosen. Null keeps the current code."""
-
-    def __post_init__(self) -> None:
-        if self.tolerance is None and self.data is None:
-            raise ValueError("give `tolerance`, `data` or both")
 
 
 def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:

@@ -46,6 +46,7 @@ async def tolerance(
         response = await client.api("GET", "tolerance")
         lines = report_lines(response)
     else:
+        losses = losses or (await client.api("GET", "tolerance"))["tolerance"]
         # An older server rejects the key `data`.
         request = {"tolerance": losses, "is_dry_run": dry_run} | (
             {"data": survive} if survive else {}

@@ -187,7 +187,9 @@ class ReplicaMachine:
 
     def position(self, partition: PartitionId, *, is_running: bool) -> LogPosition | None:
         replica = self._replicas.get(partition)
-        return replica and replica.log.position(can_read=is_running and not replica.behind)
+        if replica is None:
+            return None
+        return replica.log.position(can_read=is_running and not replica.behind)
 
     def log_of(self, partition: PartitionId) -> PartitionLog | None:
         replica = self._replicas.get(partition)
