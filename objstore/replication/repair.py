@@ -88,7 +88,7 @@ class BlockRepair:
         self._homes = tuple(homes.homes(self._name, extent.ring_version, width))
         self._places = located(homes, extent, block)
         self._ids = shard_ids(extent, block)
-        self._nodes = homes.nodes
+        self._nodes, self._tolerance = homes.nodes, homes.tolerance
         self._zones = homes.zones
         self._leaving = homes.leaving
 
@@ -254,12 +254,15 @@ class BlockRepair:
         unmoved = [before[s] if s in moved else place for s, place in enumerate(self._places)]
         stored = [place for place in unmoved if place]
         is_possible = len(set(stored)) == len(stored)
-        if is_possible and not self._is_safe(self._places) and self._is_safe(unmoved):
+        if is_possible and self._nodes_survived(self._places) < self._nodes_survived(unmoved):
             self._places = unmoved
 
-    def _is_safe(self, places: list[DriveId | None]) -> bool:
+    def _nodes_survived(self, places: list[DriveId | None]) -> int:
+        """Count only up to the tolerance, which is what the status promises during a rebalance."""
         held = {s: [at] for s, at in enumerate(places) if at and at not in self._lost_drives}
-        return is_safe(self._extent.scheme, held, self._nodes)
+        return sum(
+            is_safe(self._extent.scheme, held, self._nodes, n + 1) for n in range(self._tolerance)
+        )
 
     async def _salvage(
         self, states: list[ShardHeader | ObjstoreError]

@@ -135,3 +135,20 @@ def test_full_drive_never_leaves_two_shards_on_one_drive(
             assert await read_all(store, new) == payload
 
     anyio.run(story)
+
+
+@pytest.mark.parametrize(("tolerance", "places"), [(1, "d3 d1 d2"), (2, "d0 d1 d2")])
+def test_a_partial_move_keeps_the_tolerance(world, body, data_id, payload, tolerance, places):
+    """The first copy moves to the node of the second one, which cannot leave."""
+    world = world(Scheme(1, 2), 5)
+    world.ring = PlainRing(["d0", "d1", "d2"], Scheme(1, 2), is_turning=False)
+
+    async def story():
+        async with world.store() as store:
+            old = await store.write(data_id, 0, body(payload))
+            world.ring.publish(["d3", "d4", "d2"])
+            world.ring.nodes, world.ring.tolerance = {"d1": "shared", "d3": "shared"}, tolerance
+            world.inner["d4"].capacity_bytes = 0
+            assert located(world.ring, await store.rehome(old), 0) == places.split()
+
+    anyio.run(story)
