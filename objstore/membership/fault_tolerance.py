@@ -20,7 +20,7 @@ from objstore.cluster.tolerance import domains_needed, read_tolerance, store_tol
 from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
-from objstore.model.fault_tolerance import FaultTolerance
+from objstore.model.fault_tolerance import FaultTolerance, LossLimit
 from objstore.model.features import DATA_GOALS, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Extent
@@ -132,6 +132,7 @@ class ToleranceHandler:
             is_reached=ring.tolerance == 1 or lowest >= min(ring.tolerance, scheme.m),
             notes=(
                 *self._notes(tolerance, state.rings),
+                *_quorum_notes(no_data_loss.drives),
                 *await asyncio.to_thread(_goal_notes, ring),
             ),
         )
@@ -264,6 +265,14 @@ class ToleranceHandler:
         if tolerance > 1:
             counted = "" if self.is_reduced else ", and are not counted above"
             yield f"REDUCED_REDUNDANCY objects survive only one loss{counted}."
+
+
+def _quorum_notes(kept: LossLimit) -> Iterator[str]:
+    if kept.count < 0 and "data" not in kept.limited_by:
+        yield (
+            f"`no data loss` fails because too few replicas of {' and '.join(kept.limited_by)} are online to prove that they "
+            "have the latest changes. The cause is not object data."
+        )
 
 
 def _goal_notes(ring: Ring) -> list[str]:

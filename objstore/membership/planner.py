@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from objstore.cluster.tolerance import domains_needed
-from objstore.membership.loss_limits import Place, StoreState, loss_limits
+from objstore.membership.loss_limits import StoreState, loss_limits
 from objstore.model.fault_tolerance import LossLimits
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import (
@@ -26,6 +26,7 @@ from objstore.placement import (
 from objstore.replication.goals import TWO_NODES, default_goal
 from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN, choose_layout, coded_ring
 from objstore.replication.placement_report import RingCapacity, ring_capacity
+from objstore.replication.quorums import Place
 from objstore.replication.scheme import scheme_for, scheme_for_nodes, schemes_of
 
 __all__ = ["Choice", "PlannedNode", "plan_capacity"]

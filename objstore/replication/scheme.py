@@ -28,7 +28,6 @@ __all__ = [
     "Schemes",
     "describe",
     "describe_ring",
-    "nodes_survived",
     "scheme_for",
     "scheme_for_nodes",
     "scheme_of_class",
@@ -138,11 +137,6 @@ def scheme_of_class(usual: Scheme, *, is_reduced: bool) -> Scheme:
 def scheme_of_small(scheme: Scheme) -> Scheme:
     """Return the copies that survive as many losses as a scheme."""
     return Scheme(1, scheme.m)
-
-
-def nodes_survived(ring: Ring, scheme: Scheme) -> int:
-    """Return how many nodes can be lost by data that has all shards of a scheme on their primary drives."""
-    return scheme.m // _most_on_node(ring, scheme)
 
 
 def _most_on_node(ring: Ring, scheme: Scheme) -> int:

@@ -49,7 +49,7 @@ class Cluster:
     """The handlers of node n0, which leads every partition. Tests change what the other nodes and the catalog report."""
 
     def __init__(self, control, nodes_count, *, is_reduced=False):
-        self.control, self.node_id, self.queue, self.lagging = control, "n0", [], set()
+        self.control, self.node_id, self.queue, self.lagging = control, "n0", [], {}
         self.electorate = [f"n{number}" for number in range(nodes_count)]
         self.drives = {f"d{number}": Room() for number in range(nodes_count)}
         self.cut = dict.fromkeys(self.electorate, ())
@@ -68,7 +68,7 @@ class Cluster:
         if (ring := await newest_ring(self.control, METADATA_RINGS)) is None:
             (ring,) = (await publish_ring(self.control, METADATA_RINGS, build)).values()
         homes = {p: ring.homes(p) for p in range(ring.partitions_count)}
-        led = {p: Holders(on, on[p in self.lagging :]) for p, on in homes.items()}
+        led = {p: Holders(on, on[self.lagging.get(p, 0) :]) for p, on in homes.items()}
         return {
             node: ReplicationStatus((f"d{node[1:]}",), led if node == "n0" else {}, down)
             for node, down in self.cut.items()
@@ -117,7 +117,7 @@ def test_a_lagging_replica_lowers_the_share_of_the_catalog(play):
         cluster = Cluster(control, 3)
         node = RouterClient(router_with(cluster.verdicts.register))
         assert await node.call("catalogue.surviving", deadline_s=1) == b"256"
-        cluster.lagging = set(range(64))
+        cluster.lagging = dict.fromkeys(range(64), 1)
         assert (await SAFETY.call(node, None)).catalogue == 0.75
         assert await node.call("catalogue.surviving", deadline_s=1) == b"192"
 
@@ -194,6 +194,20 @@ def test_reduced_data_does_not_survive_a_second_loss(play, is_reduced, words):
         assert (await cluster.verdict())[0].startswith(words)
 
     play(scenario, 4)
+
+
+def test_a_catalog_without_a_majority_is_not_reported_as_lost_data(play):
+    async def scenario(control):
+        cluster = Cluster(control, 3)
+        await cluster.collect()
+        cluster.cut, cluster.lagging = {"n0": ()}, dict.fromkeys(range(256), 3)
+        cluster.lose("d1")
+        cluster.lose("d2")
+        report = await cluster.tolerance.report()
+        assert report.no_data_loss.nodes.count == -1
+        assert "too few replicas of catalog are online" in report.notes[0]
+
+    play(scenario, 3)
 
 
 def test_a_little_less_than_all_is_not_all():
