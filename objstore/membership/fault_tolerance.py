@@ -153,18 +153,15 @@ class ToleranceHandler:
         }
 
     async def choose(
-        self, tolerance: int | None, data: str | None = None, *, is_dry_run: bool = False
+        self, tolerance: int, data: str | None = None, *, is_dry_run: bool = False
     ) -> TolerancePlan:
-        """Store a tolerance, a goal for `data` or both, and publish their rings.
+        """Store a tolerance and optionally a goal for `data`, and publish their rings.
 
         `InvalidArgument` and `UpgradeIncomplete` mean that nothing was changed.
         """
         rings = await read_rings(self.control, DATA_RINGS)
         before, gate = rings[max(rings)], FeatureGate(self.control)
-        tolerance, count = (
-            tolerance or await read_tolerance(self.control),
-            await self._count_domains(before),
-        )
+        count = await self._count_domains(before)
         goal = "" if data == TWO_NODES or (data is None and tolerance > 1) else data
         self._require_enough(tolerance, goal, count)
         if goal and not await gate.is_supported(DATA_GOALS):
