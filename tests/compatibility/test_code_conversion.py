@@ -30,7 +30,7 @@ def upgrade(cluster, load):
     for node in cluster.nodes:
         load.begin(f"upgrade node {node}", others(cluster, node))
         cluster.restart(node, CURRENT)
-        cluster.require("wait")
+        cluster.operate("wait")
         if node != cluster.nodes[-1]:
             refused = cluster.tolerance(*CHOICE)
             assert (refused.returncode, "upgrade" in refused.stderr.lower()) == (1, True), refused
@@ -39,7 +39,7 @@ def upgrade(cluster, load):
 
 def check_dry_run(cluster):
     def state():
-        level = json.loads(cluster.require("status", "--json"))["feature_level"]
+        level = json.loads(cluster.operate("status", "--json"))["feature_level"]
         return level, cluster.admin(0, "cluster")["ring"], cluster.unconverted(COPIES)
 
     before = state()
@@ -80,10 +80,10 @@ def test_a_released_cluster_is_upgraded_and_converts_under_load_with_kills(etcd_
             cluster.fill("upgraded")
             cluster.wait_until_whole(COPIES)
             check_dry_run(cluster)
-            cluster.require("throttle", "10")
+            cluster.operate("throttle", "10")
             load.play(convert_with_kills)
-            cluster.require("throttle", "100")
-            cluster.require("wait")
+            cluster.operate("throttle", "100")
+            cluster.operate("wait")
         cluster.wait_until_whole(CODES[4])
         cluster.kill(1)
         cluster.verify()

@@ -148,8 +148,8 @@ def test_four_nodes_serve_throughout_if_they_heal_between_the_losses(folder):
         lose_node(cluster, 2)
         cluster.verify()
         wait_until(lambda: cluster.ask("status").returncode == 1, "the node to be missed")
-        cluster.require("remove", cluster.peer_address(2))
-        cluster.require("wait")
+        cluster.operate("remove", cluster.peer_address(2))
+        cluster.operate("wait")
         lose_drive(cluster, cluster.directories(1)[0])
         cluster.verify()
         cluster.fill("three")
@@ -186,7 +186,7 @@ def test_an_added_node_or_drive_keeps_the_scheme_and_gets_its_share(folder, node
         cluster.wait_until_whole(CODES[nodes])
         with moving_only(cluster, CODES[nodes], 1 / (nodes + 1)):
             cluster.revive(nodes)
-            cluster.require("add", cluster.peer_address(nodes))
+            cluster.operate("add", cluster.peer_address(nodes))
         with moving_only(cluster, CODES[nodes], 1 / (4 * nodes + 5)):
             cluster.changed[1] = [*cluster.directories(1), folder / "added"]
             cluster.restart(1)
@@ -198,10 +198,10 @@ def test_a_drain_from_four_nodes_to_three_changes_the_code(folder):
     with CodedCluster(folder, nodes=4) as cluster:
         cluster.bootstrap(4)
         cluster.fill("four")
-        cluster.require("drain", cluster.peer_address(3))
-        cluster.require("wait")
+        cluster.operate("drain", cluster.peer_address(3))
+        cluster.operate("wait")
         cluster.stop(3)
-        cluster.require("remove", cluster.peer_address(3))
+        cluster.operate("remove", cluster.peer_address(3))
         cluster.wait_until_whole(CODES[3])
         lose_node(cluster, 0)
         cluster.verify()

@@ -59,7 +59,8 @@ CODES: Final = {3: Codes("1+2", "5+4", "1+1", "2+1"), 4: Codes("2+2", "8+4", "3+
 
 def scheme_of(cluster: MixedCluster, bucket: str, key: str) -> str | None:
     query = urlencode({"bucket": bucket, "key": key})
-    return cluster.admin(min(cluster.processes), f"explain?{query}")["scheme"]
+    scheme: str | None = cluster.admin(min(cluster.processes), f"explain?{query}")["scheme"]
+    return scheme
 
 
 def queued_repairs(cluster: MixedCluster) -> float:
@@ -89,7 +90,7 @@ class CodedCluster(MixedCluster):
     def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
         return self.cluster_command(min(self.processes), *words)
 
-    def require(self, *words: str) -> str:
+    def operate(self, *words: str) -> str:
         """Run a `cluster` command that must succeed, and return its output."""
         done = self.ask(*words, *("--timeout", "280") * (words == ("wait",)))
         assert done.returncode == 0, f"{done.stdout}{done.stderr}\n{self.log_tails()}"
@@ -105,7 +106,7 @@ class CodedCluster(MixedCluster):
             self.start(node, code, options)
         for node in range(count):
             self.wait_ready(node)
-        self.require("wait")
+        self.operate("wait")
         self.s3.create_bucket(Bucket=BUCKET)
 
     def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
@@ -176,7 +177,7 @@ class CodedCluster(MixedCluster):
 
     def wait_until_whole(self, codes: Codes) -> None:
         """Wait until every object has its scheme and all its shards."""
-        self.require("wait")
+        self.operate("wait")
         wait_until(
             lambda: self.unconverted(codes), self.log_tails, accept=lambda left: not left, every_s=1
         )
