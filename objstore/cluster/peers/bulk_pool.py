@@ -101,6 +101,7 @@ class BulkPool:
     async def _wait_for_slot(self, deadline_s: float) -> None:
         """Stay in the queue while it moves. Giving up on a node that is only busy would add handoff writes to its load."""
         loop, until_s = asyncio.get_running_loop(), monotonic() + deadline_s
+        timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer
