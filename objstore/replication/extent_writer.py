@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 import xxhash
 
@@ -26,6 +26,7 @@ from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.body_reader import BodyReader, PieceReader
 from objstore.replication.coding import encode, in_coding_thread
 from objstore.replication.domains import is_safe
+from objstore.replication.fallback import Fallbacks
 from objstore.replication.locations import (
     Drives,
     ShardLocations,
@@ -39,9 +40,6 @@ from objstore.replication.upload import CopySource, Upload
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.tasks import shielded
-
-if TYPE_CHECKING:
-    from objstore.replication.store import DataStore
 
 __all__ = ["ExtentWriter", "lives_of", "replaced_shards"]
 
@@ -59,10 +57,26 @@ _REMOVE_AGAIN_S: Final = (1.0, 5.0, 30.0)
 """The delays between further attempts to remove the shards of a failed write from slow or offline drives."""
 
 
+class _Store(Protocol):
+    """What the writer needs of its `DataStore`."""
+
+    fallbacks: Fallbacks
+
+    @property
+    def drives(self) -> Drives: ...
+
+    @property
+    def locations(self) -> ShardLocations: ...
+
+    def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]: ...
+
+    async def remove(self, extent: Extent, *, at_once: bool = False) -> tuple[DriveId, ...]: ...
+
+
 class ExtentWriter:
     """Writes the extents of a data store."""
 
-    def __init__(self, data: DataStore, background: Background, times: WriteTimes) -> None:
+    def __init__(self, data: _Store, background: Background, times: WriteTimes) -> None:
         self._data = data
         self._drives = data.drives
         self._homes = data.locations
