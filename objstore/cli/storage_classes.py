@@ -42,7 +42,7 @@ def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, 
     if parity <= survived:
         return goal, f"Parity        {name} is met. {effect}"
     return goal, (
-        f"REJECTED      {name} asks that every object survives any {counted(parity, 'drive')}, but here some survive only "
+        f"NOT MET       {name} asks that every object survives any {counted(parity, 'drive')}, but here some survive only "
         f"{survived}. {effect} Compare layouts with `objstore-node capacity`, and unset the variable to accept this one."
     )
 
@@ -50,7 +50,7 @@ def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, 
 def reduced_notice(value: str) -> str:
     if value.upper() in {"EC:0", "EC:1"}:
         return f"Parity        {REDUCED}={value}: REDUCED_REDUNDANCY objects have one parity shard."
-    return f"REJECTED      {REDUCED}: REDUCED_REDUNDANCY objects survive only one loss. Upload them as STANDARD, and unset it."
+    return f"NOT MET       {REDUCED}: REDUCED_REDUNDANCY objects survive only one loss. Upload them as STANDARD, and unset it."
 
 
 def _goal(parity: int, drives_by_node: Sequence[int]) -> str:

@@ -44,7 +44,7 @@ def test_the_standard_class_is_met_or_rejected(volumes, value, goal, is_met):
     translation = translate([volumes], {}, {STANDARD: value})
     (notice,) = translation.notices
     assert translation.settings.storage.initial_data_tolerance == goal
-    assert (notice.startswith("REJECTED"), translation.ignored) == (not is_met, [])
+    assert (notice.startswith(("REJECTED", "NOT MET")), translation.ignored) == (not is_met, [])
     assert ("An existing one keeps its scheme" in notice) == (goal != "auto")
 
 
@@ -66,7 +66,7 @@ def test_both_classes_are_read_from_a_windows_file(tmp_path):
     (tmp_path / "env").write_bytes(codecs.BOM_UTF8 + text.encode())
     translation = translate(FOUR_BY_FOUR, {}, {"MINIO_CONFIG_ENV_FILE": str(tmp_path / "env")})
     assert translation.settings.storage.initial_data_tolerance == "node"
-    assert [line.split()[0] for line in translation.notices] == ["Parity", "REJECTED"]
+    assert [line.split("  ")[0] for line in translation.notices] == ["Parity", "NOT MET"]
 
 
 @given(
