@@ -121,7 +121,7 @@ class MixedCluster:
         tuned: Mapping[str, Any] | None = None,
     ) -> None:
         self.folder = folder
-        self.nodes = range(nodes)
+        self.nodes: Sequence[int] = range(nodes)
         self.processes: dict[int, ServerProcess] = {}
         self.code: dict[int, Path] = {}
         """The code that each node was last started with."""
