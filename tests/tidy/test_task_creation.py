@@ -15,6 +15,7 @@ ALLOWED = {
         "metadata/nodes/catalog",
         "outbound/credentials",
         "replication/background",
+        "replication/hedged_read",
         "replication/parallel",
         "rpc/tcp",
     ],
