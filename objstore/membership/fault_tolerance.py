@@ -33,6 +33,7 @@ from objstore.replication.placement_report import placement_report
 from objstore.replication.quorums import Place, layout_limit, stored_schemes
 from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
+from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["FAULT_TOLERANCE", "Survey", "ToleranceHandler", "TolerancePlan"]
@@ -74,6 +75,8 @@ class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
     usable_bytes: int | None = None
     """The object bytes that fit with this choice; null while the capacity of a drive is unknown."""
     previous_usable_bytes: int | None = None
+    used_share: float | None = None
+    """The fraction of the online drives that is in use now."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -194,6 +197,7 @@ class ToleranceHandler:
             previous_scheme=described(before),
             usable_bytes=new.capacity.usable_bytes if new.capacity else None,
             previous_usable_bytes=old.capacity.usable_bytes if old.capacity else None,
+            used_share=await self._used_share(),
         )
 
     def _require_enough(self, tolerance: int, goal: str | None, count: int) -> None:
@@ -244,12 +248,21 @@ class ToleranceHandler:
             for slot, member in members.items()
         }
 
-    async def _has_room(self, slot: DriveId) -> bool:
+    async def _usage(self, slot: DriveId) -> DriveUsage | None:
         try:
             async with asyncio.timeout(_USAGE_S):
-                return not (await self.drives[slot].usage()).shortage
+                return await self.drives[slot].usage()
         except (ObjstoreError, TimeoutError, KeyError):
-            return False
+            return None
+
+    async def _has_room(self, slot: DriveId) -> bool:
+        usage = await self._usage(slot)
+        return usage is not None and not usage.shortage
+
+    async def _used_share(self) -> float | None:
+        usages = list(filter(None, await asyncio.gather(*map(self._usage, self.drives))))
+        total = sum(usage.total_bytes for usage in usages)
+        return 1 - sum(usage.free_bytes for usage in usages) / total if total else None
 
     def _notes(self, tolerance: int, rings: Sequence[Ring]) -> Iterator[str]:
         if tolerance > rings[-1].tolerance:

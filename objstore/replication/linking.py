@@ -45,6 +45,10 @@ async def can_link(data: DataStore, extents: Sequence[Extent], *, is_reduced: bo
         schemes = (data.scheme_of(size, is_reduced=is_reduced) for size in (extent.size, 2**62))
         if extent.scheme not in schemes or not standing_of(extent, homes, ()).is_at_home:
             return False
+        if (
+            data.is_reduced(extent) and not is_reduced
+        ):  # The scheme of large objects can be the reduced one of smaller ones.
+            return False
         for block in range(extent.blocks_count):
             if not all(drive in online for drive in located(homes, extent, block)):
                 return False

@@ -92,7 +92,8 @@ def schemes_of(ring: Ring) -> Schemes:
     if not ring.parity:
         return Schemes.of(scheme_for(ring.width))
     medium, large = scheme_for(ring.width), Scheme(ring.widest.width - ring.parity, ring.parity)
-    reduced = min(large, scheme_of_reduced(medium), key=lambda one: one.width / one.k)
+    # An extent tells its class only by its scheme, so the two differ unless the standard one is smaller.
+    reduced = min(scheme_of_reduced(medium), large, key=lambda one: one.width / one.k)
     return Schemes(scheme_of_small(medium), medium, large, reduced, has_goal=True)
 
 

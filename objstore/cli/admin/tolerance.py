@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
 __all__ = ["report_lines", "tolerance"]
+
+_FULL: Final = 0.9
 
 
 @admin_command(
@@ -69,7 +71,8 @@ def report_lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _plan_lines(plan: Mapping[str, Any], *, is_dry_run: bool) -> Iterator[str]:
-    yield f"Tolerance {plan['tolerance']}: up to {plan['catalog_replicas']} catalog replicas; {plan['scheme']}."
+    data = f", data {plan['data']}" if plan.get("data") and plan["tolerance"] == 1 else ""
+    yield f"Tolerance {plan['tolerance']}{data}: up to {plan['catalog_replicas']} catalog replicas; {plan['scheme']}."
     yield from plan["lines"]
     if plan["rewrites_data"]:
         if previous := plan.get("previous_scheme"):
@@ -78,10 +81,13 @@ def _plan_lines(plan: Mapping[str, Any], *, is_dry_run: bool) -> Iterator[str]:
         if old and new and old != new:
             change = f"{'grows' if new > old else 'shrinks'} by {format_size(abs(new - old))}"
             yield f"The usable capacity {change} ({new / old - 1:+.0%})."
-        fits = old and new and new >= old
-        yield "The scheme changes, so the rebalancer rewrites existing objects." + (
-            "" if fits else " Check that they fit."
-        )
+        advice = " Check that they fit."
+        if old and new and (used := plan.get("used_share")) is not None:
+            after = used * old / new
+            advice = f" If they hold only large objects, the drives go from {used:.0%} to {after:.0%} full."
+            if after > max(used, _FULL):
+                advice += " That does not fit, and the rebalance would stall: add drives first."
+        yield "The scheme changes, so the rebalancer rewrites existing objects." + advice
     if level := plan.get("new_feature_level"):
         yield (
             f"This raises the feature level to {level}, after which you cannot roll back to an older release."

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import os
 import random
@@ -19,10 +20,13 @@ from objstore.replication import DataStore, WriteTimes
 from objstore.replication.body_reader import PieceReader, pieces_of
 from objstore.replication.data_rings import DataRings
 from objstore.replication.layouts import choose_layout, coded_ring
+from objstore.replication.linking import can_link
 from objstore.replication.locations import located
+from objstore.replication.scheme import schemes_of
 from objstore.s3.storage_class import REDUCED
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall
+from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.unit.service import conftest
 
 BLOCK_BYTES = 64 * KIB
@@ -144,6 +148,18 @@ def test_a_code_with_one_parity_shard_is_not_taken_for_reduced_redundancy():
         {}, DataRings({1: first, 2: second}), on_damage=print, block_bytes=BLOCK_BYTES
     )
     assert not after.is_reduced(extent)
+
+
+def test_a_reduced_extent_keeps_its_class_apart_from_the_standard_one():
+    assert schemes_of(ring_of(4, "node")).reduced == Scheme(3, 1)
+    members = sort_members(Member(f"d{n}", f"n{n}", "z") for n in range(4))
+    rings = DataRings({1: coded_ring(None, members, "node", choose_layout(members, "node"))})
+    drives = {one.drive: MemoryDrive(one.drive, conftest.Clock()) for one in members}
+    store = DataStore(drives, rings, on_damage=print, block_bytes=len(MEDIUM))
+    # Large objects have the same scheme here.
+    extent = Extent(bytes(16), 0, len(MEDIUM), len(MEDIUM), Scheme(3, 1), 1)
+    assert asyncio.run(can_link(store, [extent], is_reduced=True))
+    assert not asyncio.run(can_link(store, [extent], is_reduced=False))
 
 
 @pytest.mark.parametrize("goal", ["node", "node+drive"])
