@@ -181,7 +181,9 @@ class _Flight:
                 raise DriveUnavailable("drive cannot be reached", drive=send.drive)
             await drive.write([self._shards[send.shard]])
         except ObjstoreError as error:
-            sends = self._core.on_failed(send, error)
+            # Its traceback would close a reference cycle that holds the block's buffers.
+            error.__cause__ = error.__context__ = None
+            sends = self._core.on_failed(send, error.with_traceback(None))
             if self._kept is None:
                 self.send_all(sends)
         else:

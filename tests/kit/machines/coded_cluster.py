@@ -65,7 +65,7 @@ def scheme_of(cluster: MixedCluster, bucket: str, key: str) -> str | None:
 
 def queued_repairs(cluster: MixedCluster) -> float:
     pages = "".join(http_get(f"{cluster.url(n)}/_/metrics").decode() for n in cluster.processes)
-    return sum(map(float, re.findall(r"(?m)^objstore_repair_queue_extents (\S+)$", pages)))
+    return sum(map(float, re.findall(r"(?m)^objstore_repair_queue_extents\S* (\S+)$", pages)))
 
 
 class CodedCluster(MixedCluster):
