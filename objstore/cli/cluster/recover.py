@@ -111,8 +111,13 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
         return
     if report.rebuilds_etcd:
         yield "etcd was rebuilt. The other nodes join it automatically."
+    if report.rebuilds_etcd and report.obstacle:
+        yield (
+            "The catalog is not recovered yet. A drive or node that you have replaced can register only now: wait for that, and "
+            "repeat the command. Omit --without for a node whose replacement is running."
+        )
     if report.changes_catalog and not report.obstacle:
         yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until you replace the lost nodes:"
-        yield "  1. Start each replacement with empty directories."
+        yield "  1. Start each replacement with empty directories, unless it is running."
         yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
         yield "  3. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."
