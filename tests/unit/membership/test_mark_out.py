@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import msgspec
 import pytest
 
+from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import GATEWAY, REMOVED, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.membership.mark_out import ABSENT_S, GATEWAY_ABSENT_S, MarkOutJob
 from objstore.model.errors import Unavailable
 from objstore.model.features import BASE_LEVEL
-from objstore.replication.data_rings import read_rings
+from objstore.replication.data_rings import read_rings, update_ring
 from tests.kit.fakes.peer_nodes import SetClock
 from tests.unit.membership.conftest import add_node, address_of
 
@@ -84,6 +87,24 @@ def test_nothing_moves_where_that_is_wrong_or_does_not_help(play, nodes, misses)
         assert await watched.out(2 * ABSENT_S) == ([], [])
 
     play(scenario, nodes)
+
+
+@pytest.mark.parametrize(("drives", "out"), [(4, ["n3"]), (2, [])])
+def test_a_node_is_marked_out_only_if_the_others_can_hold_the_code(play, drives, out) -> None:
+    async def scenario(control):
+        for node, number in product(range(4), range(1, drives)):
+            record = DriveRecord(f"d{node}-{number}", "/mnt", node=f"n{node}")
+            await control.put(DRIVES + record.drive_id, msgspec.json.encode(record))
+        await update_ring(control, "node+drive")
+        scheme = (await read_rings(control)).scheme
+        watched = Watched(control, 4)
+        watched.gone = 3
+        for peer in watched.peers:
+            peer.misses = 3
+        assert (await watched.out(2 * ABSENT_S))[0] == out
+        assert (await read_rings(control)).scheme == scheme
+
+    play(scenario, 4)
 
 
 def test_offline_gateways_are_forgotten_and_have_no_vote(play) -> None:
