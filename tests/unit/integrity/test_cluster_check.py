@@ -59,7 +59,7 @@ def seen(pages, **drives):
     check = ClusterCheck(
         SimpleNamespace(catalog=SimpleNamespace(readable=readable), map=SimpleNamespace(ring=None)),
         Drives(drives),
-        SimpleNamespace(catch_up=catch_up, homes=lambda _block, _version: slots),
+        SimpleNamespace(catch_up=catch_up, homes=lambda _block, _version, _width: slots),
         SimpleNamespace(listed=[]),
         SimpleNamespace(others=[], views=lambda: [SimpleNamespace(state="self", address="here")]),
         names,

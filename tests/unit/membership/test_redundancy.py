@@ -317,7 +317,7 @@ def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
             "`objstore-node tolerance --survive node+drive`"
             in (await cluster.tolerance.report()).notes[0]
         )
-        await cluster.tolerance.choose(None, "node+drive")
+        await cluster.tolerance.choose(1, "node+drive")
         assert "does not meet" not in "".join((await cluster.tolerance.report()).notes)
 
     play(scenario, 4)

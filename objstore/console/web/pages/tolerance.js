@@ -7,7 +7,10 @@ import { useRepeated } from "../state/repeated.js";
 import { t } from "../texts.js";
 
 /** @typedef {{count: number, limited_by: ("catalog" | "data" | "etcd" | "coordinator" | "control store")[]}} LossLimit */
-/** @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null, drives_after_node: LossLimit | null}} LossLimits */
+/**
+ * @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null,
+ *   drives_after_node: LossLimit | null}} LossLimits
+ */
 /**
  * @typedef {{tolerance: number, no_data_loss: LossLimits, reads: LossLimits, writes: LossLimits,
  *   is_lower_bound: boolean, notes: string[], data: string | null}} FaultTolerance
@@ -55,7 +58,9 @@ export function Tolerance() {
             "tr",
             null,
             h("th", { scope: "row" }, t(`tolerance.${name === "no_data_loss" ? "no-data-loss" : name}`)),
-            kinds.map((kind) => h("td", null, limitWords(data[name][kind], kind === "drives_after_node" ? "–" : t("tolerance.failing")))),
+            kinds.map((kind) =>
+              h("td", null, limitWords(data[name][kind], kind === "drives_after_node" ? "–" : t("tolerance.failing"))),
+            ),
           ),
         ),
       ),
