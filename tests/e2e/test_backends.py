@@ -258,7 +258,8 @@ def check_request_metrics(store):
     found = totals(store)
     assert found["objstore_received_bytes_total", "PutObject"] >= 6 * 200_000
     assert found["objstore_drive_up"] == len(store.nodes) * len(store.directories(0))
-    for name in ("commit_seconds_count", "catalogue_wal_bytes", "drive_free_bytes"):
+    assert "objstore_catalogue_wal_bytes" in found  # It is 0 after an idle checkpoint.
+    for name in ("commit_seconds_count", "drive_free_bytes"):
         assert found[f"objstore_{name}"] > 0, name
     documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
     page = http_get(f"{store.url(0)}/_/metrics").decode()
