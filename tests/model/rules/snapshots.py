@@ -53,6 +53,8 @@ class Snapshots(Restore, Limits):
     def __init__(self, campaign):
         super().__init__(campaign)
         self.snapshots: dict[str, Snapshot] = {}
+        self._undone_prefixes: dict[str, str] = {}
+        """Without a prefix, restoring an undo snapshot changes only the prefix of the restore that took it."""
 
     def kept(self):
         """Return the versions that have left the bucket, once for each snapshot that has them."""
@@ -145,6 +147,7 @@ class Snapshots(Restore, Limits):
         """The undo snapshot keeps only current versions, so a restore may refuse to remove older ones."""
         self.compare()
         snapshot = pick([*self.snapshots], position)
+        prefix = prefix or self._undone_prefixes.get(snapshot, "")
         may_remove = self.bucket.versioning == SUSPENDED or getattr(self, "lifecycle", None)
         is_covered = self.window_ms or not may_remove
         then = self.snapshots[snapshot].versions
@@ -156,6 +159,7 @@ class Snapshots(Restore, Limits):
         run = super().run_restore(actor, **request)
         if run.get("undo_snapshot"):
             self.snapshots[run["undo_snapshot"]] = state
+            self._undone_prefixes[run["undo_snapshot"]] = request["prefix"]
         if state:
             self.store.wait_until(
                 lambda: self._listed(self.root) == [*self.snapshots], "no other snapshot is left"
