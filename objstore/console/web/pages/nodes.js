@@ -11,7 +11,7 @@ import { Progress } from "../parts/progress.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
-import { useRepeated } from "../state/repeated.js";
+import { usePolling } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { said, t } from "../texts.js";
 import { DriveCell, isOnline, offlineNodes, schemeWords } from "./drive.js";
@@ -32,7 +32,7 @@ const PACES = [5, 10, 25, USUAL_PACE, 75, 100];
 export function Nodes({ scheme, drives, ring, problems, places, children }) {
   const loaded = useLoaded((signal) => readNodes(signal), []);
   const { data, reload } = loaded;
-  useRepeated(reload, data && !data.is_in_place ? LOOK_AT_MOVE_MS : LOOK_MS);
+  usePolling(loaded, data && !data.is_in_place ? LOOK_AT_MOVE_MS : LOOK_MS);
   const own = data?.nodes.find(({ state }) => state === "self")?.address;
   const shown = showLoaded(loaded, (cluster) => [
     h(Standing, { ...cluster, scheme, problems }),
