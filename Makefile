@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -182,6 +182,9 @@ conformance: setup .venv-s3tests/.objstore-stamp ## Run the public s3-tests suit
 conformance-keycloak: setup .venv-s3tests/.objstore-stamp ## Run the s3-tests that need a local Keycloak (S3_TESTS=DIR)
 	$(BIN)/python -m tests.conformance.run_keycloak_tests $(S3_TESTS)
 
+conformance-sdks: setup ## Run the suites of MinIO's SDKs, pyarrow and s3fs without network access (SUITES=DIR, ARGS=--help)
+	$(BIN)/python -m tests.conformance.sdks "$(or $(SUITES),$(error set SUITES to a directory outside the repository))" $(ARGS)
+
 docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.settings
 	$(BIN)/python -m tools.pages.limits
@@ -189,6 +192,7 @@ docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.cli
 	$(BIN)/python -m tools.pages.preloads
 	$(BIN)/python -m tools.pages.chart
+	$(BIN)/python -m tests.conformance.page
 
 docs-site: .venv-docs/.objstore-stamp ## Build the manual into build/site/; fails on a broken link or a page missing from the navigation
 	.venv-docs/bin/python -m tools.pages.site

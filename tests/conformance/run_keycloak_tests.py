@@ -25,13 +25,8 @@ from urllib.parse import urlencode
 
 import jwt
 
-from tests.conformance.run_s3_tests import (
-    KEYCLOAK_RESULTS,
-    PYTHON,
-    one_server,
-    read_list,
-    suite_config,
-)
+from tests.conformance.results import KEYCLOAK_RESULTS, read_list
+from tests.conformance.run_s3_tests import PYTHON, one_server, suite_config
 
 REALM = "quickstart"
 FILE = "s3tests/functional/test_sts.py"

@@ -19,26 +19,30 @@ import re
 import subprocess
 import sys
 import tempfile
-import tomllib
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
-from xml.etree import ElementTree
 
 from objstore.testing import S3Server
+from tests.conformance.page import write_page
+from tests.conformance.results import (
+    HERE,
+    PASSED,
+    S3_TESTS_RESULTS,
+    SKIPPED,
+    Reason,
+    load_reasons,
+    read_junit,
+    read_list,
+    write_list,
+)
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 
-HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
-RESULTS = HERE / "s3_tests.txt"
-KEYCLOAK_RESULTS = HERE / "keycloak_tests.txt"
 REASONS = HERE / "s3_tests_reasons.toml"
-PAGE = ROOT / "docs" / "conformance.md"
 PYTHON = ROOT / ".venv-s3tests" / "bin" / "python"
 OBJECT_FILES = ("s3tests/functional/test_headers.py", "s3tests/functional/test_s3.py")
 """Their users are accounts."""
@@ -54,35 +58,6 @@ OPTIONS = (
     *("--access-log-flush-s", "5"),  # The logging tests wait 5.5 seconds for a log object.
 )
 """The suite assumes the S3 of its time, and two KMS keys. SSE-C works without TLS, because the suite connects over loopback."""
-KINDS = {
-    "later": "Missing features",
-    "aws": "Tests that expect something other than AWS's behavior",
-    "foreign": "Ceph extensions",
-    "unknown": "Not explained",
-}
-
-
-@dataclass(frozen=True)
-class Reason:
-    """Why tests of some names or markers do not pass."""
-
-    kind: str
-    text: str
-    patterns: tuple[str, ...]
-    markers: tuple[str, ...]
-
-    def fits(self, name: str, markers: set[str]) -> bool:
-        """Tell whether this explains a test."""
-        return bool(markers & set(self.markers)) or any(re.search(p, name) for p in self.patterns)
-
-
-def load_reasons() -> list[Reason]:
-    """Read the table of reasons."""
-    rows = tomllib.loads(REASONS.read_text())["reason"]
-    return [
-        Reason(r["kind"], r["text"], tuple(r.get("patterns", ())), tuple(r.get("markers", ())))
-        for r in rows
-    ]
 
 
 def key_of(name: str) -> str:
@@ -210,18 +185,8 @@ def run_suite(
             ]  # fmt: skip
             variables = os.environ | {"S3TEST_CONF": str(conf)}
             subprocess.run(command, cwd=suite, env=variables, check=False)
-        found |= read_report(report)
-    return found
-
-
-def read_report(report: Path) -> dict[str, bool]:
-    """Return name -> passed for every test that ran."""
-    found: dict[str, bool] = {}
-    for case in ElementTree.parse(report).getroot().iter("testcase"):
-        if case.find("skipped") is not None:
-            continue
-        name = f"{case.get('classname', '').rsplit('.', 1)[-1]}::{case.get('name')}"
-        found[name] = case.find("failure") is None and case.find("error") is None
+        results = read_junit(report).items()
+        found |= {name: result == PASSED for name, result in results if result != SKIPPED}
     return found
 
 
@@ -248,55 +213,6 @@ def explain(name: str, markers: set[str], reasons: list[Reason]) -> tuple[str, s
     return "unknown", "not explained"
 
 
-def read_list(file: Path = RESULTS) -> dict[str, str]:
-    """Return name -> `passed` or reason, as kept."""
-    if not file.exists():
-        return {}
-    rows = (line.split("\t", 1) for line in file.read_text().splitlines() if line)
-    return dict(rows)
-
-
-def write_page(rows: dict[str, tuple[str, str]], commit: str) -> None:
-    """Write docs/conformance.md."""
-    by_reason = Counter(rows.values())
-    passed = by_reason.pop(("passed", ""), 0)
-    lines = [
-        "# Conformance",
-        "",
-        (
-            "These are the results of the public test suite ceph/s3-tests "
-            f"(snapshot {commit}; `test_s3`, `test_headers`, `test_iam` and `test_sts`), from `make conformance S3_TESTS=DIR`."
-        ),
-        f"The result of each test is in `tests/conformance/{RESULTS.name}`.",
-        "Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).",
-        "",
-        f"**{passed} of {len(rows)} tests pass.** The command fails if a test that used to pass no longer does.",
-    ]
-    for kind, title in KINDS.items():
-        found = sorted(((n, t) for (k, t), n in by_reason.items() if k == kind), reverse=True)
-        if not found:
-            continue
-        lines += ["", f"## {title}", "", "| Tests | Reason |", "|---|---|"]
-        lines += [f"| {count} | {text} |" for count, text in found]
-    PAGE.write_text("\n".join([*lines, *keycloak_section()]) + "\n")
-
-
-def keycloak_section() -> list[str]:
-    """Return the lines about the tests that `run_keycloak_tests` runs."""
-    results = Counter(read_list(KEYCLOAK_RESULTS).values())
-    total, passed = results.total(), results.pop("passed", 0)
-    return [
-        *("", "## With Keycloak", ""),
-        f"{total} of the tests above need Keycloak. They also assume Ceph's form of ARNs and providers without",
-        "client IDs. `make conformance-keycloak S3_TESTS=DIR` adapts both and runs them against",
-        "a local Keycloak; `tests/conformance/run_keycloak_tests.py` describes the setup.",
-        "",
-        f"**{passed} of these {total} pass** with Keycloak 26.5.6. They are not part of the total above.",
-        *("", "| Tests | Reason |", "|---|---|"),
-        *(f"| {count} | {text} |" for text, count in results.most_common()),
-    ]
-
-
 def main() -> int:
     """Run, compare, write."""
     parser = argparse.ArgumentParser(
@@ -310,7 +226,7 @@ def main() -> int:
         print(f"{args.suite} is no clone of ceph/s3-tests", file=sys.stderr)
         return 2
     found = run_suite(args.suite.resolve(), extra, one_of_three if args.cluster else one_server)
-    before = read_list()
+    before = read_list(S3_TESTS_RESULTS)
     lost = sorted(
         name for name, passed in found.items() if not passed and before.get(name) == "passed"
     )
@@ -325,21 +241,18 @@ def main() -> int:
     if extra or args.cluster:
         return 1 if lost else 0
     if args.update or not lost:
-        markers, reasons = markers_of(args.suite), load_reasons()
+        markers, reasons = markers_of(args.suite), load_reasons(REASONS)
         rows = {
             name: ("passed", "") if passed else explain(name, markers.get(name, set()), reasons)
             for name, passed in sorted(found.items())
         }
-        RESULTS.write_text(
-            "".join(
-                f"{n}\t{'passed' if k == 'passed' else f'{k}: {t}'}\n" for n, (k, t) in rows.items()
-            )
-        )
         commit = subprocess.run(
             ["git", "-C", str(args.suite), "log", "-1", "--format=%h of %as"],
             capture_output=True, text=True, check=False,
         ).stdout.strip()  # fmt: skip
-        write_page(rows, commit or "unknown")
+        texts = {n: k if k == PASSED else f"{k}: {t}" for n, (k, t) in rows.items()}
+        write_list(S3_TESTS_RESULTS, commit or "unknown", texts)
+        write_page()
         for name, (kind, _) in rows.items():
             if kind == "unknown":
                 print(f"NOT EXPLAINED {name}")

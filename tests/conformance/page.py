@@ -1,0 +1,109 @@
+"""Generator of docs/conformance.md, from the committed results and reasons."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from tests.conformance.results import (
+    HERE,
+    KEYCLOAK_RESULTS,
+    PASSED,
+    S3_TESTS_RESULTS,
+    read_list,
+    read_title,
+)
+from tests.conformance.sdks.record import Record
+from tests.conformance.sdks.suite import all_suites
+
+PAGE = HERE.parent.parent / "docs" / "conformance.md"
+KINDS = {
+    "later": "Missing features",
+    "aws": "Tests that expect something other than AWS's behavior",
+    "foreign": "Ceph extensions",
+    "unknown": "Not explained",
+}
+
+
+def render() -> str:
+    lines = [
+        *("# Conformance", ""),
+        "These are the results of other projects' test suites against objstore.",
+        "Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).",
+        *sdk_section(),
+        *s3_tests_section(),
+        *keycloak_section(),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def write_page() -> None:
+    PAGE.write_text(render())
+
+
+def sdk_section() -> list[str]:
+    totals, reasons = [], []
+    for suite in all_suites().values():
+        record = Record.load(suite)
+        if not record.ours:
+            continue
+        gaps = record.gaps(record.ours)
+        passed = [Counter(results.values())[PASSED] for results in (record.ours, record.peer)]
+        totals.append(
+            f"| {suite.title} | {len(record.ours | record.peer)} | {passed[0]} | {suite.peer}: {passed[1]} | {len(gaps)} |"
+        )
+        for text in dict.fromkeys(gaps.values()):
+            names = [f"`{name}`".replace("|", "\\|") for name in gaps if gaps[name] == text]
+            reasons.append(f"| {suite.title} | {', '.join(names)} | {text or 'Not explained'} |")
+    return [
+        *("", "## Suites written for MinIO and moto", ""),
+        "`make conformance-sdks SUITES=DIR` runs these suites against `objstore-node server`, or against the test kit where",
+        "the peer is moto. A gap is a test that passes on the peer, but fails or skips itself on objstore. The command fails",
+        "if a gap has no reason below, or if a test that used to pass no longer does. The result of each test is in",
+        "`tests/conformance/sdks/results/`.",
+        *(
+            "",
+            "| Suite | Tests | Pass on objstore | Pass on the peer | Gaps |",
+            "|---|---|---|---|---|",
+        ),
+        *totals,
+        *("", "| Suite | Gaps | Reason |", "|---|---|---|"),
+        *reasons,
+    ]
+
+
+def s3_tests_section() -> list[str]:
+    results = Counter(read_list(S3_TESTS_RESULTS).values())
+    lines = [
+        *("", "## ceph/s3-tests", ""),
+        "`make conformance S3_TESTS=DIR` runs `test_s3`, `test_headers`, `test_iam` and `test_sts` of snapshot",
+        f"{read_title(S3_TESTS_RESULTS)}. The result of each test is in `tests/conformance/{S3_TESTS_RESULTS.name}`.",
+        "",
+        f"**{results[PASSED]} of {results.total()} tests pass.** The command fails if a test that used to pass no longer does.",
+    ]
+    for kind, title in KINDS.items():
+        prefix = f"{kind}: "
+        found = [(n, t.removeprefix(prefix)) for t, n in results.items() if t.startswith(prefix)]
+        if found:
+            lines += ["", f"### {title}", "", "| Tests | Reason |", "|---|---|"]
+            lines += [f"| {count} | {text} |" for count, text in sorted(found, reverse=True)]
+    return lines
+
+
+def keycloak_section() -> list[str]:
+    """Return the lines about the tests that `run_keycloak_tests` runs."""
+    results = Counter(read_list(KEYCLOAK_RESULTS).values())
+    total, passed = results.total(), results.pop("passed", 0)
+    return [
+        *("", "### With Keycloak", ""),
+        f"{total} of the tests above need Keycloak. They also assume Ceph's form of ARNs and providers without",
+        "client IDs. `make conformance-keycloak S3_TESTS=DIR` adapts both and runs them against",
+        "a local Keycloak; `tests/conformance/run_keycloak_tests.py` describes the setup.",
+        "",
+        f"**{passed} of these {total} pass** with Keycloak 26.5.6. They are not part of the total above.",
+        *("", "| Tests | Reason |", "|---|---|"),
+        *(f"| {count} | {text} |" for text, count in results.most_common()),
+    ]
+
+
+if __name__ == "__main__":
+    write_page()
