@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from objstore.server.serve import OpenNode
 
 __all__ = [
+    "Commands",
     "announce",
     "cli",
     "main",
@@ -123,6 +124,7 @@ _LAZY_COMMANDS = {
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
     "import": "objstore.cli.importing",
+    **dict.fromkeys(("install-minio", "minio"), "objstore.cli.minio"),
     "ldap": "objstore.cli.admin.ldap",
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
@@ -141,8 +143,15 @@ _LAZY_COMMANDS = {
 """The module of each lazily imported command. `serve` starts without loading them."""
 
 
-class _Commands(click.Group):
-    """A command group that imports each command on first use."""
+class Commands(click.Group):
+    """A command group that imports each command on first use, and accepts the options of `server` before that word."""
+
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        if "server" in arguments and arguments[0].startswith("-"):
+            from objstore.cli.server import command_first  # noqa: PLC0415 - see the module docstring
+
+            arguments = command_first(arguments)
+        return super().parse_args(context, arguments)
 
     def list_commands(self, _context: click.Context) -> list[str]:
         return sorted({*self.commands, *_LAZY_COMMANDS})
@@ -174,9 +183,7 @@ def run_command(command: click.Command) -> NoReturn:
     sys.exit(code if isinstance(code, int) else 0)
 
 
-@click.group(
-    cls=_Commands, help=_CLI_HELP, context_settings={"help_option_names": ["-h", "--help"]}
-)
+@click.group(cls=Commands, help=_CLI_HELP, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="objstore-node")
 def cli() -> None:
     """The root of all commands."""

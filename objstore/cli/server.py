@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from objstore.observability.health import Readiness
     from objstore.server.node import Node
 
-__all__ = ["Translation", "open_translated", "server", "translate"]
+__all__ = ["Translation", "command_first", "open_translated", "server", "translate"]
 
 _HELP = """Serve S3 with MinIO's command line, MINIO_* variables and defaults.
 
@@ -68,6 +68,17 @@ class _Command(click.Command):
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         options = MinioVariables(os.environ).words("MINIO_OPTS")
         return super().parse_args(context, [*options, *arguments])
+
+
+def command_first(arguments: Sequence[str]) -> list[str]:
+    """Move `server` to the front if only its options precede it, as MinIO allows. Otherwise change nothing."""
+    words = list(arguments)
+    options = (one for one in server.params if isinstance(one, click.Option))
+    counts = {name: 1 if one.is_flag else 2 for one in options for name in one.opts}
+    at = 0
+    while at < len(words) and (name := words[at].partition("=")[0]) in counts:
+        at += counts[name] if name == words[at] else 1
+    return ["server", *words[:at], *words[at + 1 :]] if words[at : at + 1] == ["server"] else words
 
 
 @click.command(cls=_Command, help=_HELP, short_help="Serve S3 as a replacement for `minio server`.")

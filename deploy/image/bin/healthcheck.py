@@ -26,8 +26,10 @@ def find_server() -> tuple[list[str], dict[str, str]] | None:
     for process in sorted(Path("/proc").glob("[0-9]*"), key=lambda path: int(path.name)):
         with contextlib.suppress(OSError, ValueError):
             _python, program, command, *rest = _strings(process / "cmdline")
-            is_server = Path(program).name == "objstore-node" and command in {"serve", "server"}
-            if is_server and (process / "ns/mnt").readlink() == container:
+            is_minio = (command == "minio" or command.startswith("-")) and "server" in rest
+            is_server = command in {"serve", "server"} or is_minio
+            is_ours = Path(program).name == "objstore-node"
+            if is_ours and is_server and (process / "ns/mnt").readlink() == container:
                 variables = (entry.partition("=") for entry in _strings(process / "environ"))
                 return [command, *rest], {name: value for name, _, value in variables}
     return None

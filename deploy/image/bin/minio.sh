@@ -1,25 +1,11 @@
 #!/bin/sh
-# The `minio` command of the image: runs `objstore-node server` with a MinIO command line.
+# The `minio` command of the image: `objstore-node minio` with the image's defaults.
 # It is also installed as `silo`, the name of a MinIO fork.
 set -eu
 
 # The image sets these for `serve`. Here they would override MINIO_ADDRESS and MINIO_BROWSER.
 [ "${OBJSTORE_ADDRESS-}" != :9000 ] || unset OBJSTORE_ADDRESS
 [ "${OBJSTORE_CONSOLE_ADDRESS-}" != :9001 ] || unset OBJSTORE_CONSOLE_ADDRESS
-
-# MinIO also accepts options before the command, as in `minio -S /certs server /data`.
-case "${1-}" in -*)
-    command=
-    for argument; do
-        shift
-        if [ -z "$command" ] && [ "$argument" = server ]; then
-            command=server
-        else
-            set -- "$@" "$argument"
-        fi
-    done
-    set -- $command "$@"
-esac
 
 # The default command names no directory. Setups for Bitnami's image mount theirs below /bitnami or set MINIO_DATA_DIR.
 configured=${MINIO_VOLUMES-}${MINIO_CONFIG_ENV_FILE-}${OBJSTORE_DIRS-}${OBJSTORE_JOIN-}${OBJSTORE_CONFIG-}
@@ -29,4 +15,4 @@ if [ "$*" = server ] && [ -z "$configured" ]; then
     set -- server "${MINIO_DATA_DIR:-$directory}"
     unset MINIO_DATA_DIR
 fi
-exec objstore-node "$@"
+exec objstore-node minio "$@"
