@@ -26,15 +26,15 @@ from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 
-__all__ = ["check", "website_problems"]
+__all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "website_problems"]
 
 _ACCESS_KEY = re.compile(r"[A-Za-z0-9._-]{3,128}", re.ASCII)
-_ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
+ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
 """MinIO's root user is often an email address. The excluded characters separate the fields of a signature."""
 _COMMAND_WORDS = frozenset(
     {"minio", "server", "gateway", "serve", "objstore-node", "&&", "||", "|", "&", ";"}
 )
-_SECRET_KEY_MIN = 8
+SECRET_KEY_MIN = 8
 _REGION = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _NOT_MEANT = (
     (re.compile(r"^[\"']|[\"']$"), "is in quotes: remove them"),
@@ -233,7 +233,9 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
         yield f"dirs: user {os.geteuid()} cannot {action} {existing}: {cause}"
         return
     with suppress(OSError):  # Opening the directory reports it.
-        for folder, has_files in islice(foreign_directories(path).items(), 3):
+        for folder, has_files in islice(
+            foreign_directories(path, is_shared=has_buckets).items(), 3
+        ):
             if has_buckets and has_files:
                 yield (
                     f"dirs: {folder} contains files, which objstore would not serve. Move them out of {path}, "
@@ -280,7 +282,7 @@ def _keys(settings: Settings) -> Iterator[str]:
     if bool(access.root_access_key) != bool(access.root_secret_key):
         yield "root_access_key and root_secret_key must be set together"
     if access.root_access_key:
-        if not _ROOT_ACCESS_KEY.fullmatch(access.root_access_key):
+        if not ROOT_ACCESS_KEY.fullmatch(access.root_access_key):
             yield "root: an access key has 3 to 128 ASCII characters, without spaces, `/`, `,` or `=`"
         yield from _secret_key("root", access.root_secret_key)
     for user in access.users:
@@ -293,8 +295,8 @@ def _keys(settings: Settings) -> Iterator[str]:
 
 
 def _secret_key(who: str, secret_key: Secret) -> Iterator[str]:
-    if len(secret_key.reveal()) < _SECRET_KEY_MIN:
-        yield f"{who}: a secret key has at least {_SECRET_KEY_MIN} characters"
+    if len(secret_key.reveal()) < SECRET_KEY_MIN:
+        yield f"{who}: a secret key has at least {SECRET_KEY_MIN} characters"
     elif not secret_key.reveal().isprintable():
         yield f"{who}: the secret key has a line break or another non-printable character"
 

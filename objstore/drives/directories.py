@@ -103,6 +103,7 @@ class DataDirectory(Struct):
     """Whether the drive may have lost acknowledged writes, for example because its filesystem has failed."""
     databases: Sequence[str] = _DATABASES
     """Names of the SQLite files that the directory must contain. If one is missing, the drive's catalog is treated as lost."""
+    is_shared: bool = False
 
     @property
     def path(self) -> str:
@@ -119,7 +120,10 @@ class DataDirectories:
     def __init__(
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
-        self.listed = [DataDirectory(Path(planned.path)) for planned in plan.places]
+        self.listed = [
+            DataDirectory(Path(planned.path), is_shared=settings.is_shared)
+            for planned in plan.places
+        ]
         self.drives: dict[DriveId, Drive] = {}
         self.cluster_id = plan.store or os.urandom(16).hex()
         self.node_id = plan.node or NodeId(os.urandom(8).hex())
@@ -155,7 +159,7 @@ class DataDirectories:
         `wanted`, if set, is the store ID that the directories must have. If `keeps_layout` is True, no drive will be added,
         replaced or reinitialized. This call blocks.
         """
-        seen, known = discover_directories(directories)
+        seen, known = discover_directories(directories, is_shared=settings.is_shared)
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
 
@@ -376,7 +380,12 @@ class DataDirectories:
     def format(self, data_dir: DataDirectory) -> None:
         """Format a blank directory as a new drive and open it. Raises `StartupError` or `DriveUnavailable`. This call blocks."""
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
-        format_drive(data_dir.directory, identity, is_bootstrap=self._is_bootstrap)
+        format_drive(
+            data_dir.directory,
+            identity,
+            is_bootstrap=self._is_bootstrap,
+            is_shared=data_dir.is_shared,
+        )
         data_dir.is_suspect = False
         self._open(data_dir)
         if data_dir.drive is None:

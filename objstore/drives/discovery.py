@@ -69,13 +69,17 @@ class _Drive(NamedTuple):
 
 
 def discover_directories(
-    directories: Sequence[Path], remote: ControlCopy | None = None, *, own: NodeId = NO_NODE
+    directories: Sequence[Path],
+    remote: ControlCopy | None = None,
+    *,
+    own: NodeId = NO_NODE,
+    is_shared: bool = False,
 ) -> tuple[list[DirectoryProbe], RecordedLayout | None]:
     """Inspect each data directory, and read the recorded drive layout from the newest control store copy among them.
 
     A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`. This call blocks.
     """
-    drives = {directory: _inspect(directory) for directory in directories}
+    drives = {directory: _inspect(directory, is_shared=is_shared) for directory in directories}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
     newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
     node = own or _local_node(drives, newest)
@@ -130,13 +134,13 @@ def _served_by(
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
-def _inspect(directory: Path) -> _Drive:
+def _inspect(directory: Path, *, is_shared: bool) -> _Drive:
     if _exists(directory) and not os.access(directory, os.R_OK | os.X_OK):
         return _Drive(None, _why_not_written(directory), None)
     if newer := newer_file(directory):
         return _Drive(None, "", None, newer)
     try:
-        identity = read_identity(directory)
+        identity = read_identity(directory, is_shared=is_shared)
     except DriveUnavailable as error:
         return _Drive(None, str(error), None)
     if identity is None:

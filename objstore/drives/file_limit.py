@@ -67,6 +67,7 @@ def drive_settings(settings: Settings) -> DriveSettings:
     granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft
     left = granted - _needed(settings.listen.connections_max, directories)
     return DriveSettings(
+        is_shared=settings.storage.bucket_directories,
         reserve_bytes=storage.reserve_bytes or None,
         cache_size=min(GENERATION_MAX, max(1, left // (2 * directories))),
     )

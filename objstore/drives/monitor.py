@@ -438,7 +438,7 @@ def _state(data_dir: DataDirectory) -> DriveState:
     if not _exists(directory):
         return DriveState.MISSING
     is_same = same_directory(directory, data_dir.device, data_dir.inode)
-    identity = read_identity(directory)
+    identity = read_identity(directory, is_shared=data_dir.is_shared)
     if not is_same and (data_dir.drive is not None or identity is None):
         # Without an identity file, this is probably a missing mount. With the file, an offline drive may have been remounted.
         return DriveState.ANOTHER

@@ -115,7 +115,9 @@ async def open_local_drives(
     }
     known = known._replace(records={**known.records, **inherited})
     seen, known_here = await asyncio.to_thread(
-        lambda: discover_directories(directories, known, own=owner.node)
+        lambda: discover_directories(
+            directories, known, own=owner.node, is_shared=settings.storage.bucket_directories
+        )
     )
     if inherited and not any(probe.drive for probe in seen):
         seen = await asyncio.to_thread(_as_replacement, seen, inherited, replaced)

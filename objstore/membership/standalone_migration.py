@@ -129,7 +129,7 @@ async def standalone_store(
     if not await asyncio.to_thread(_is_there, directories):
         yield None
         return
-    opening, is_replicated = await asyncio.to_thread(_look, directories, settings.storage.store_id)
+    opening, is_replicated = await asyncio.to_thread(_look, directories, settings)
     async with AsyncExitStack() as stack:
         sites = DataDirectories(opening, clock, drive_settings(settings), system)
         stack.callback(sites.close)
@@ -148,11 +148,11 @@ def _is_there(directories: Sequence[Path]) -> bool:
     return has_own and not any(map(cluster_known_in, directories))
 
 
-def _look(directories: Sequence[Path], wanted: str) -> tuple[StartupPlan, bool]:
+def _look(directories: Sequence[Path], settings: Settings) -> tuple[StartupPlan, bool]:
     """Return the store's startup plan, and whether its catalog is replicated."""
-    seen, known = discover_directories(directories)
+    seen, known = discover_directories(directories, is_shared=settings.storage.bucket_directories)
     known = known and replace(known, cluster="")  # resume an interrupted migration
-    opening = decide(seen, known, wanted=wanted)
+    opening = decide(seen, known, wanted=settings.storage.store_id)
     if known is None or opening.is_bootstrap:
         raise _unfinished("its first start was interrupted")
     if opening.is_live_copy:

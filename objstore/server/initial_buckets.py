@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from time import monotonic
 from typing import Final, TypeVar
@@ -16,14 +17,14 @@ from msgspec.structs import replace
 from objstore.iam.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
-from objstore.model.names import BucketName, is_bucket_name
+from objstore.model.names import BucketName
 from objstore.model.startup import StartupError
 from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
 from objstore.s3.public_policies import public_policy
 from objstore.server.request_path import RequestPath
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.ports import Call
-from objstore.storage.layout import foreign_directories
+from objstore.storage.layout import foreign_directories, misnamed_directories
 
 __all__ = ["BucketDirectories", "create_configured_buckets"]
 
@@ -89,7 +90,7 @@ async def _set_policy(path: RequestPath, name: str, policy: bytes) -> None:
 
 
 class BucketDirectories(Job):
-    """Creates a bucket for each empty subdirectory of a data directory, and reports those that cannot become one.
+    """Creates a bucket for each empty subdirectory with a valid bucket name, and reports those that contain files.
 
     The subdirectory stays until its bucket is deleted. Objects are never stored in it.
     """
@@ -103,18 +104,19 @@ class BucketDirectories(Job):
         self._path = path
         self._directories = directories
         self._created: set[Path] = set()
+        self._misnamed: list[Path] | None = None
         self.rejected: dict[Path, str] = {}
         """The subdirectories that are not served, with the reason."""
 
     async def work(self) -> JobState:
         found = await asyncio.to_thread(self._scan)
         self._created &= found.keys()
-        rejected = {}
+        if self._misnamed is None:  # Only at startup, because other programs may add many.
+            self._misnamed = await asyncio.to_thread(self._find_misnamed)
+        rejected = dict.fromkeys(self._misnamed, "is not a valid bucket name")
         for folder, has_files in found.items():
             if has_files:
                 rejected[folder] = "contains files, which are not served: upload them through S3"
-            elif not is_bucket_name(folder.name):
-                rejected[folder] = "is not a valid bucket name"
             elif folder not in self._created:
                 await _create(self._path, folder.name)
                 self._created.add(folder)
@@ -125,11 +127,16 @@ class BucketDirectories(Job):
         self.rejected = rejected
         return JobState.IDLE
 
+    def _find_misnamed(self) -> list[Path]:
+        with suppress(OSError):
+            return [*islice((p for d in self._directories for p in misnamed_directories(d)), 3)]
+        return []
+
     def _scan(self) -> dict[Path, bool]:
         found: dict[Path, bool] = {}
         for directory in self._directories:
             with suppress(OSError):  # The drive monitor reports offline directories.
-                found |= foreign_directories(directory)
+                found |= foreign_directories(directory, is_shared=True)
         return found
 
 

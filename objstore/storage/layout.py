@@ -15,11 +15,15 @@
 A directory is formatted only if it contains nothing but empty subdirectories or the leftovers of an interrupted format, never if
 it has other files. A missing mount looks like an empty directory on another filesystem, so the caller must decide whether an
 empty directory may be formatted (`read_identity` returns None for it).
+
+A *shared* directory (the setting `bucket_directories`) may also hold entries of other programs, which are never changed.
+Only these prevent formatting it: one of objstore's own names, MinIO's metadata, and a bucket directory that contains files.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
@@ -31,7 +35,7 @@ import xxhash
 
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
-from objstore.model.names import DriveId
+from objstore.model.names import DriveId, is_bucket_name
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
 from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
@@ -53,6 +57,8 @@ __all__ = [
     "files_in",
     "foreign_directories",
     "format_drive",
+    "is_own_name",
+    "misnamed_directories",
     "origin_entry",
     "quarantine_files",
     "read_identity",
@@ -97,6 +103,10 @@ _IGNORED_NAMES: Final = (
     f".{CLUSTER_SECRET_NAME}.tmp",
     "cluster",  # the control store mirror, which a cluster node fills before it formats any drive
 )
+_OWN_FILES: Final = re.compile(
+    r"\.?(objstore-((drive|store|node|backup)\.json|founding|probe)|(catalog|control)\.sqlite.*"
+    r"|store-key(\.reset)?|root-keys\.toml|cluster-secret)(\.tmp)?"
+)
 
 
 class _IdentityFile(msgspec.Struct, frozen=True):
@@ -106,6 +116,11 @@ class _IdentityFile(msgspec.Struct, frozen=True):
     created: int
     checksum: str
     """The xxh3-64 checksum, in hex, of four lines of text: format version, cluster ID, drive ID and creation time."""
+
+
+def is_own_name(name: str) -> bool:
+    """Return whether any part of objstore uses this name at the top of a data directory or of a backup."""
+    return name in (*_OWN_DIRECTORIES, "cluster") or _OWN_FILES.fullmatch(name) is not None
 
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:
@@ -128,7 +143,7 @@ def origin_entry(directory: Path, shard_id: ShardId) -> Path:
     return directory / ORIGINS_NAME / directory_name(shard_id.origin) / shard_id.origin.name
 
 
-def read_identity(directory: Path) -> DriveIdentity | None:
+def read_identity(directory: Path, *, is_shared: bool = False) -> DriveIdentity | None:
     """Read a directory's drive identity. Return None if the directory is empty, missing or partly formatted.
 
     Raises `DriveUnavailable` if the identity file is unreadable, corrupt or in a newer format, or if it is missing from a
@@ -137,7 +152,7 @@ def read_identity(directory: Path) -> DriveIdentity | None:
     try:
         data = (directory / IDENTITY_NAME).read_bytes()
     except FileNotFoundError:
-        _check_blank(directory)
+        _check_blank(directory, is_shared=is_shared)
         return None
     except OSError as error:
         raise _unavailable("drive identity file cannot be read", directory, error) from error
@@ -150,6 +165,7 @@ def format_drive(
     system: System = SYSTEM,
     *,
     is_bootstrap: bool = False,
+    is_shared: bool = False,
 ) -> None:
     """Format a blank directory as a drive, durably. Creates the directory if necessary.
 
@@ -160,7 +176,7 @@ def format_drive(
     try:
         for path in (*reversed(directory.parents), directory):
             create_directory(path, system)
-        _check_blank(directory)
+        _check_blank(directory, is_shared=is_shared)
         if is_bootstrap:
             replace_file(directory / BOOTSTRAP_NAME, b"", system)
         _create_directories(directory, system)
@@ -235,9 +251,9 @@ def _has_directories(directory: Path) -> bool:
     return present.issuperset(_FAN_OUT)
 
 
-def _check_blank(directory: Path) -> None:
+def _check_blank(directory: Path, *, is_shared: bool) -> None:
     try:
-        foreign = sorted(islice(_foreign_names(directory), _FOREIGN_NAMES_MAX))
+        foreign = sorted(islice(_foreign_names(directory, is_shared=is_shared), _FOREIGN_NAMES_MAX))
     except FileNotFoundError:
         return
     except OSError as error:
@@ -250,7 +266,7 @@ def _check_blank(directory: Path) -> None:
         )
 
 
-def _foreign_names(directory: Path) -> Iterable[str]:
+def _foreign_names(directory: Path, *, is_shared: bool) -> Iterable[str]:
     """Yield the names of the files that prevent formatting a directory as a drive.
 
     Files left by an interrupted attempt to format it do not count.
@@ -258,10 +274,20 @@ def _foreign_names(directory: Path) -> Iterable[str]:
     for entry in directory.iterdir():
         if entry.name in _IGNORED_NAMES:
             continue
-        if entry.name in _OWN_DIRECTORIES and entry.is_dir():
+        if (
+            entry.name in _OWN_DIRECTORIES
+            and entry.is_dir()
+            and not (is_shared and entry.is_symlink())
+        ):
             yield from (f"{entry.name}/{name}" for name in _file_names(entry))
-        elif _has_files(entry):
+            continue
+        is_reserved = is_own_name(entry.name) or entry.name == ".minio.sys"
+        if is_reserved or ((not is_shared or _is_bucket_directory(entry)) and _has_files(entry)):
             yield entry.name
+
+
+def _is_bucket_directory(entry: Path) -> bool:
+    return is_bucket_name(entry.name) and os.path.isdir(entry)  # noqa: PTH112 - never raises
 
 
 def _file_names(folder: Path) -> Iterable[str]:
@@ -275,16 +301,30 @@ def _file_names(folder: Path) -> Iterable[str]:
                     yield from _file_names(Path(entry.path))
 
 
-def foreign_directories(directory: Path) -> dict[Path, bool]:
-    """Find the subdirectories of a data directory that objstore did not create.
+def foreign_directories(directory: Path, *, is_shared: bool) -> dict[Path, bool]:
+    """Find the subdirectories of a data directory that objstore did not create; in a shared one, only those with bucket names.
 
     Return a mapping from each one to whether it contains any files. Raises `OSError`.
     """
     return {
         entry: _has_files(entry)
         for entry in sorted(directory.iterdir())
-        if entry.name not in (*_OWN_DIRECTORIES, *_IGNORED_NAMES) and entry.is_dir()
+        if not (entry.name in _IGNORED_NAMES or is_own_name(entry.name))
+        and (_is_bucket_directory(entry) if is_shared else entry.is_dir())
     }
+
+
+def misnamed_directories(directory: Path) -> Iterator[Path]:
+    """Yield the visible, empty subdirectories that may have been meant as buckets, but have invalid names. Raises `OSError`."""
+    for entry in directory.iterdir():
+        if not (
+            entry.name.startswith(".") or entry.name in _IGNORED_NAMES or is_bucket_name(entry.name)
+        ):
+            with suppress(OSError):
+                if not entry.is_symlink() and all(
+                    one.name in _PLACEHOLDERS for one in entry.iterdir()
+                ):
+                    yield entry
 
 
 def _has_files(path: Path) -> bool:

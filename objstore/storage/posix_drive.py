@@ -63,6 +63,8 @@ class DriveSettings(msgspec.Struct, frozen=True):
     """
     cache_size: int = GENERATION_MAX
     """The capacity of each of the two generations of the drive's open-file cache. Up to twice as many shard files stay open."""
+    is_shared: bool = False
+    """Whether a blank directory may hold entries of other programs (`objstore.storage.layout`)."""
 
 
 class PosixDrive:
