@@ -13,6 +13,8 @@ from typing import NewType
 from objstore.model.instant import Instant
 
 __all__ = [
+    "BUCKET_NAME",
+    "FORBIDDEN_PARTS",
     "NULL_VERSION",
     "AccountId",
     "BucketId",
@@ -63,9 +65,9 @@ PartitionId = NewType("PartitionId", int)
 
 NULL_VERSION = VersionId("null")
 
-_BUCKET_NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]", re.ASCII)
+BUCKET_NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]", re.ASCII)
 _IPV4 = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}", re.ASCII)
-_FORBIDDEN_PARTS = ("..", ".-", "-.")
+FORBIDDEN_PARTS: tuple[str, ...] = ("..", ".-", "-.")
 _RESERVED_PREFIXES = ("xn--", "sthree-", "amzn-s3-demo-")
 _RESERVED_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
@@ -81,9 +83,9 @@ _ID_BYTES = 16
 def is_bucket_name(name: str) -> bool:
     """Return whether a name is valid for a new bucket (s3 rules 1.3.1 and 1.3.2)."""
     return (
-        _BUCKET_NAME.fullmatch(name) is not None
+        BUCKET_NAME.fullmatch(name) is not None
         and _IPV4.fullmatch(name) is None
-        and not any(part in name for part in _FORBIDDEN_PARTS)
+        and not any(part in name for part in FORBIDDEN_PARTS)
         and not name.startswith(_RESERVED_PREFIXES)
         and not name.endswith(_RESERVED_SUFFIXES)
     )

@@ -39,17 +39,20 @@ __all__ = [
 _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
 """Frees the space of deleted objects immediately."""
 _FROM_THE_BEGINNING = "objstore_environment"
+_LENIENT = "objstore_lenient"
 _warmed = pytest.StashKey[bool]()
 _planned = pytest.StashKey["S3Server"]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Register the `objstore_environment` ini option."""
+    """Register the ini options."""
     what = (
         "set the AWS_* environment variables before test modules are imported, so "
         "that clients created at import time use the server"
     )
     parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
+    what = "accept canned ACLs and lax bucket names, as moto does"
+    parser.addini(_LENIENT, what, type="bool", default=False)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -58,7 +61,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     if early_config.getini(_FROM_THE_BEGINNING):
         plan = ExitStack()
         early_config.add_cleanup(plan.close)
-        early_config.stash[_planned] = server = _new_server()
+        early_config.stash[_planned] = server = _new_server(early_config)
         plan.callback(server.close)
         plan.enter_context(server.environment())
 
@@ -74,10 +77,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         warm_up()
 
 
-def _new_server() -> S3Server:
+def _new_server(config: pytest.Config) -> S3Server:
     from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
 
-    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False)
+    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, lenient=config.getini(_LENIENT))
 
 
 @pytest.fixture(scope="session")
@@ -85,7 +88,7 @@ def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
     """Provide one running server for the whole session. It skips fsync, and failed tests show its log."""
     from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see above
 
-    with pytestconfig.stash.get(_planned, None) or _new_server() as server:
+    with pytestconfig.stash.get(_planned, None) or _new_server(pytestconfig) as server:
         reports = ServerReports(server)
         pytestconfig.pluginmanager.register(reports)
         yield server

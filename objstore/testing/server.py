@@ -77,6 +77,7 @@ class S3Server(Arrangements):
         port: int = 0,
         seed: Path | str | None = None,
         syncs: bool = True,
+        lenient: bool = False,
     ) -> None:
         self.access_key = access_key
         self.secret_key = secret_key
@@ -98,7 +99,7 @@ class S3Server(Arrangements):
         self._seed = None if seed is None else Path(seed)
         self._is_sown = False
         self._beginning: int | None = None
-        self._syncs = syncs
+        self._modes = ("synced" if syncs else "unsynced") + (",lenient" if lenient else "")
         self._process: ServerProcess | None = None
         self._link: ServerLink | None = None
         self._owner_pid = os.getpid()
@@ -190,7 +191,7 @@ class S3Server(Arrangements):
         with self.log_path.open("ab") as log, link.theirs:
             self._process = self._launched(
                 [
-                    "synced" if self._syncs else "unsynced",
+                    self._modes,
                     str(self._scratch),
                     *directories,
                     *address,

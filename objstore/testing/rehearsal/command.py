@@ -21,6 +21,7 @@ from objstore.observability.versions import versions
 from objstore.replication import isal
 from objstore.server.serve import run as run_node
 from objstore.testing.rehearsal.door import Door
+from objstore.testing.rehearsal.lenient import lenient_settings, relax_limits
 from objstore.testing.rehearsal.owner import Owner
 from objstore.testing.rehearsal.stage import Stage, open_stage
 from objstore.testing.rehearsal.stage_clock import StageClock
@@ -28,9 +29,11 @@ from objstore.testing.rehearsal.stage_clock import StageClock
 __all__ = ["fitted", "import_rest", "run"]
 
 
-def run(owner: Owner) -> None:
+def run(owner: Owner, *, is_lenient: bool = False) -> None:
     """Run the command line and end the process."""
-    product.run_command(product.serve_command(partial(_serve, owner)))
+    if is_lenient:
+        relax_limits()
+    product.run_command(product.serve_command(partial(_serve, owner, is_lenient=is_lenient)))
 
 
 def import_rest() -> None:
@@ -44,9 +47,13 @@ def import_rest() -> None:
     gc.freeze()
 
 
-def _serve(owner: Owner, dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
+def _serve(
+    owner: Owner, dirs: tuple[Path, ...], config: Path | None, *, is_lenient: bool, **options: Any
+) -> int:
     settings = fitted(product.read_settings(dirs, config, options))
     settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
+    if is_lenient:
+        settings = lenient_settings(settings, owner.scratch)
 
     def announce(text: str) -> None:
         gc.enable()  # see `launch`

@@ -1,4 +1,4 @@
-"""The launcher of a test server. Run by its path, as `python -P launch.py SHELL_PATH [SYNCS SCRATCH DIR...]`.
+"""The launcher of a test server. Run by its path, as `python -P launch.py SHELL_PATH [MODES SCRATCH DIR...]`.
 
 With SHELL_PATH alone, it runs as a fork server (`objstore.testing.rehearsal.mould`).
 
@@ -21,8 +21,6 @@ from pathlib import Path
 
 __all__ = ["main"]
 
-UNSYNCED = "unsynced"
-
 
 def main() -> None:
     """Serve until told to end, or until the owner is gone."""
@@ -44,13 +42,13 @@ def main() -> None:
         os.chdir("/")  # a drive that a test has mounted must not stay busy
         command = Mould(socket.socket(fileno=os.dup(0)), import_rest).await_order()
         owner = Owner.at_standard_input(Path(command[1]))
-    syncs, _, *words = command
-    if syncs == UNSYNCED:
+    modes, _, *words = command
+    if "unsynced" in modes.split(","):
         from objstore.testing.rehearsal.unsynced import stop_syncing  # noqa: PLC0415 - if at all
 
         stop_syncing()
     sys.argv = ["objstore-node", *words]
-    run(owner)
+    run(owner, is_lenient="lenient" in modes.split(","))
 
 
 def _hurry() -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -19,6 +19,7 @@ from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
+from objstore.storage.layout import is_own_name
 from objstore.tasks import background
 from objstore.testing.rehearsal.due_actions import advance_in_steps
 from objstore.testing.rehearsal.rollback import FastRollback
@@ -201,16 +202,24 @@ class Stage:
             _copy_files(kept / str(number), directory)
 
 
+def _own_files(folder: Path) -> Iterator[tuple[str, list[str]]]:
+    """Yield each folder of a drive with the names of its files, without the entries of other programs."""
+    for parent, folders, names in os.walk(folder):
+        if parent == str(folder):
+            folders[:], names[:] = filter(is_own_name, folders), filter(is_own_name, names)
+        yield parent, names
+
+
 def _remove_files(folder: Path) -> None:
     """Remove all files in a folder and leave the folders in it: a drive has hundreds, which take long to make."""
-    for parent, _, names in os.walk(folder):
+    for parent, names in _own_files(folder):
         for name in names:
             os.unlink(f"{parent}/{name}")  # noqa: PTH108 - thousands of them
 
 
 def _copy_files(source: Path, target: Path) -> None:
     """Copy what is in a folder; shards are never written to again, so they get another name where that is possible."""
-    for parent, _, names in os.walk(source):
+    for parent, names in _own_files(source):
         if not names:
             continue
         folder = target / Path(parent).relative_to(source)

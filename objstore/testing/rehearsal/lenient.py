@@ -1,0 +1,36 @@
+"""The rules of `S3Server(lenient=True)`, which accepts short keys, ACLs and bucket names that moto accepts and AWS does not.
+
+The product has no such mode, so its limits are replaced in the test server's process before it reads its settings.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+from objstore.config import validation
+from objstore.config.settings import Settings
+from objstore.model import names
+from objstore.model.startup import StartupError
+
+__all__ = ["lenient_settings", "relax_limits"]
+
+
+def relax_limits() -> None:
+    """Accept keys of any length and more bucket names. The names still need no escaping in paths, XML or ARNs."""
+    validation.SECRET_KEY_MIN = 1
+    validation.ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){1,128}")
+    names.BUCKET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{2,62}")
+    names.FORBIDDEN_PARTS = ("..",)
+
+
+def lenient_settings(settings: Settings, scratch: Path) -> Settings:
+    """Enable ACLs. Raises `StartupError` if another process, which has the usual limits, could open the data."""
+    is_temporary = all(path.is_relative_to(scratch) for path in settings.storage.dirs)
+    if not is_temporary or settings.cluster.join or settings.workers > 1:
+        raise StartupError(
+            "a lenient test server is one process with temporary data",
+            next_step="remove `directories`, --join and --workers, or `lenient`",
+        )
+    return replace(settings, s3=replace(settings.s3, takes_acls=True))
