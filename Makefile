@@ -189,6 +189,7 @@ docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.settings
 	$(BIN)/python -m tools.pages.limits
 	$(BIN)/python -m tools.pages.operations
+	$(BIN)/python -m tools.pages.minio_sdks
 	$(BIN)/python -m tools.pages.cli
 	$(BIN)/python -m tools.pages.preloads
 	$(BIN)/python -m tools.pages.chart

@@ -61,4 +61,5 @@ class Edge(Struct, frozen=True):
     """The CORS configuration of buckets that have none."""
     ignores_canned_acls: bool = False
     lists_accessible_buckets: bool = False
+    has_minio_dialect: bool = False
     allows_sse_c_over_http: bool = False

@@ -35,6 +35,7 @@ from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
     Draining,
+    InvalidArgument,
     NoSuchBucket,
     NoSuchKey,
     NoSuchSnapshot,
@@ -52,6 +53,8 @@ from objstore.policy.caller import Caller
 from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
 from objstore.s3.copy_source import SNAPSHOT_VERSION
+from objstore.s3.minio_dialect import dialect_rows
+from objstore.s3.minio_extensions import refuse_headers
 from objstore.s3.misdirected import (
     buckets_in_doubt,
     in_doubt,
@@ -144,6 +147,7 @@ class Pipeline:
         self._default_cors = edge.default_cors
         self._ignores_canned_acls = edge.ignores_canned_acls
         self._lists_accessible_buckets = edge.lists_accessible_buckets
+        self._dialect = dialect_rows(is_enabled=edge.has_minio_dialect)
         self._input = InputReader(hash_pool, allows_sse_c_over_http=edge.allows_sse_c_over_http)
         self.responder = Responder(edge, host_id)
         self.host_id = self.responder.host_id
@@ -290,6 +294,7 @@ class Pipeline:
         exchange.region = bucket.region if operation.names_region and bucket else exchange.region
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
+        refuse_headers(request)
         typed = await self._input.read(exchange, request, operation, proof)
         await permits.to_go_on(typed)
         call = Call(
@@ -349,7 +354,12 @@ class Pipeline:
         if raw.raw_query:
             # Before resolving: a presigned `x-amz-copy-source` makes a PUT a copy (s3 rule 2.3.8).
             exchange.request = request = _with_hoisted(request, raw.raw_query)
-        exchange.operation = operation = resolve(request)
+        try:
+            operation = resolve(request)
+        except InvalidArgument:
+            refuse_headers(request)  # MinIO's replication adds a version ID to its uploads.
+            raise
+        exchange.operation = operation = self._dialect.get(operation.name, operation)
         if (
             not SNAPSHOT_HEADERS.isdisjoint(request.headers)
             or SNAPSHOT_VERSION in request.query.first

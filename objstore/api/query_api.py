@@ -30,6 +30,7 @@ from objstore.model.errors import (
 )
 from objstore.observability import audit
 from objstore.s3.errors import error_code
+from objstore.s3.minio_extensions import refuse_sts
 from objstore.s3.reply import Reply
 from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
 from objstore.s3.xml import escape_text
@@ -186,7 +187,9 @@ def _parameters(body: bytes, query: bytes) -> Parameters:
         ]
     except ValueError as error:
         raise MaxMessageLengthExceeded(max_message_length_bytes=_BODY_BYTES_MAX) from error
-    return Parameters(dict(reversed(pairs)))
+    values = dict(reversed(pairs))
+    refuse_sts(values)
+    return Parameters(values)
 
 
 def result(service: str, action: str, answer: Mapping[str, Any], request_id: str) -> Reply:

@@ -21,6 +21,7 @@ from objstore.model.objects import BucketRecord
 from objstore.s3.control import is_control, wrapped
 from objstore.s3.cors import shared_headers
 from objstore.s3.errors import error_code, error_reply
+from objstore.s3.minio_extensions import blamed_on_extension
 from objstore.s3.misdirected import (
     explained,
     for_browser,
@@ -80,7 +81,10 @@ class Responder:
         return send_reply(exchange.send, reply, self._headers(exchange), is_head=is_head)
 
     async def send_error(self, exchange: Exchange, failure: Exception) -> int:
-        request, error = exchange.request, self.note_error(exchange, failure)
+        request = exchange.request
+        if request is not None and isinstance(failure, ObjstoreError):
+            failure = blamed_on_extension(failure, request)
+        error = self.note_error(exchange, failure)
         if request is not None:
             error = explained(error, request, exchange.operation)
             error = for_browser(error, request, self._console_url)

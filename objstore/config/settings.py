@@ -227,6 +227,12 @@ class S3Settings:
         renamed="enable_acls",
         default=False,
     )
+    minio_dialect: bool = shared(
+        Kind.FLAG,
+        "Behave like MinIO in the few operations where MinIO's SDKs cannot work with AWS's behavior. "
+        "For example, minio-java 8.5 needs this to report the ETag of a multipart upload.",
+        default=False,
+    )
     signature_v2: bool = shared(
         Kind.FLAG,
         "Accept Signature Version 2 in the `Authorization` header, for old clients. It does not sign the body or all query "

@@ -470,10 +470,11 @@ def error_reply(
         return Reply(row.status, headers)
     headers.append((b"Content-Type", b"application/xml"))
     if is_head:
-        if row.status in {400, 403}:
+        if row.status in {400, 403, 501}:
             # MinIO's clients read the error from these. Without them, `mc alias set` takes a wrong key for a missing permission.
+            message = (row.status == 501 and error.message) or row.message
             headers.append((b"X-Minio-Error-Code", row.code.encode()))
-            headers.append((b"X-Minio-Error-Desc", _header_value(f'"{row.message}"')))
+            headers.append((b"X-Minio-Error-Desc", _header_value(f'"{message}"')))
         return Reply(row.status, headers)
     body = error_document(error, resource=resource, request_id=request_id, host_id=host_id)
     return Reply(row.status, headers, body)
@@ -527,9 +528,10 @@ def _shown(text: str) -> str:
     """Escape text, and replace the characters that XML 1.0 forbids.
 
     Listings write them as character references for lenient parsers. Here they are only informative, and a strict parser that
-    rejected the document would lose the error code.
+    rejected the document would lose the error code. Quotation marks stay as they are, as on S3: clients search the raw text.
     """
-    return escape_text(text if text.isprintable() else _ILLEGAL.sub("\ufffd", text))
+    shown = escape_text(text if text.isprintable() else _ILLEGAL.sub("\ufffd", text))
+    return shown.replace("&quot;", '"')
 
 
 @lru_cache(maxsize=256)

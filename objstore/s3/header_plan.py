@@ -12,10 +12,20 @@ import msgspec
 
 from objstore.s3.memo import Memo
 
-__all__ = ["CHECKSUM_PREFIX", "PLANS", "SNOWBALL_HEADER", "USER_METADATA_PREFIX", "HeaderPlan"]
+__all__ = [
+    "CHECKSUM_PREFIX",
+    "MINIO_PREFIX",
+    "PLANS",
+    "RDMA_HEADER",
+    "SNOWBALL_HEADER",
+    "USER_METADATA_PREFIX",
+    "HeaderPlan",
+]
 
 CHECKSUM_PREFIX: Final = "x-amz-checksum-"
 USER_METADATA_PREFIX: Final = "x-amz-meta-"
+MINIO_PREFIX: Final = "x-minio-"
+RDMA_HEADER: Final = "x-amz-rdma-token"
 SNOWBALL_HEADER: Final = "x-amz-meta-snowball-auto-extract"
 """An instruction to MinIO, although it is named like user metadata."""
 
@@ -48,11 +58,13 @@ class HeaderPlan(msgspec.Struct, frozen=True, gc=False):
 
     Unknown headers count, so the header of a new feature reaches its decoder without being listed here.
     """
+    extensions: tuple[str, ...]
+    """The headers of MinIO's extensions."""
 
 
 def _plan(names: tuple[str, ...]) -> HeaderPlan:
     metadata, checksums = [], []
-    has_options = SNOWBALL_HEADER in names
+    has_options = False
     for name in names:
         if name in _ROUTINE or not name.startswith(("x-amz-", "if-")):
             continue
@@ -62,7 +74,12 @@ def _plan(names: tuple[str, ...]) -> HeaderPlan:
             has_options = True
         elif name not in _CHECKSUM_SETTINGS:
             checksums.append(name)
-    return HeaderPlan(tuple(metadata), tuple(checksums), has_options)
+    extensions = tuple(
+        name
+        for name in names
+        if name.startswith(MINIO_PREFIX) or name in {RDMA_HEADER, SNOWBALL_HEADER}
+    )
+    return HeaderPlan(tuple(metadata), tuple(checksums), has_options, extensions)
 
 
 PLANS: Final = Memo(_plan, key_size_max=768, size_of=lambda names: len(": \r\n".join(names)))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from objstore.model.notifications import NotificationRule
+from objstore.model.notifications import NotificationRule, is_event_type
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.notification import check_events
 from objstore.s3.operation import Access, row
 from objstore.s3.reply import Reply
@@ -22,6 +23,9 @@ _HEADERS: Final = [
 def _decode(request: S3Request, _document: object) -> NotificationRule:
     query = request.query
     events = tuple(dict.fromkeys(value for name, value in query.pairs if name == "events"))
+    if unknown := [event for event in events if not is_event_type(event)]:
+        text = "A specified event is not supported for notifications."  # Only MinIO's clients call this, and compare the text.
+        raise invalid_argument(text, name="Event", value=unknown[0])
     check_events(events)
     return NotificationRule("Config", "", "", events, query.get("prefix"), query.get("suffix"))
 

@@ -25,7 +25,6 @@ from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, r
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
 from objstore.s3.operations_object import OBJECT_OPERATIONS, WITH_NEW_OBJECT
 from objstore.s3.reply import Reply
-from objstore.s3.request import S3Request
 from objstore.s3.snapshots import SNAPSHOT_OPERATIONS
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 
@@ -133,15 +132,10 @@ def _with_configuration(operation: Operation) -> Operation:
         operation,
         handler="get_bucket_configuration" if is_get else "set_bucket_configuration",
         decode=kind.decode,
-        encode=kind.encode if is_get else lambda _, request: _empty_reply(operation, request),
+        encode=kind.encode
+        if is_get
+        else lambda _output, _request: Reply(operation.success_status, []),
     )
-
-
-def _empty_reply(operation: Operation, request: S3Request) -> Reply:
-    """S3 responds to DeleteBucketReplication with 204, which MinIO's Go SDK reports as an error."""
-    is_minio = "minio-go" in request.headers.get("user-agent", "")
-    needs_200 = is_minio and operation.name == "DeleteBucketReplication"
-    return Reply(200 if needs_200 else operation.success_status, [])
 
 
 def _wired(operation: Operation) -> Operation:

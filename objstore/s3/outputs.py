@@ -240,6 +240,8 @@ class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
     location: str
     encryption: Encryption | None = None
     size: int = 0
+    is_checksum_asked: bool = True
+    """False if the checksum is the default of s3 rule 3.5.9."""
 
 
 class ListedMetadata(msgspec.Struct, frozen=True):

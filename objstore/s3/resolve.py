@@ -7,6 +7,7 @@ Therefore:
 - Every subresource of the service model is known, implemented or not. One that does not fit the method or the level is an error,
   and so are two in one request.
 - A parameter that selects an operation (`uploadId`) is an error if the matched row does not accept it.
+- A parameter of one of MinIO's extensions is rejected, also in a read (`minio_extensions`).
 - A request that evidently means another operation is rejected (`misdirected`).
 - A write with an unknown bare parameter (`PUT /B/K?foo`) is rejected as an unimplemented subresource. Reads ignore it. All
   requests ignore an unknown `name=value`, because cache busters, SDK labels and signature parameters have that form.
@@ -25,6 +26,7 @@ from objstore.model.errors import (
     ObjstoreError,
     PreconditionFailed,
 )
+from objstore.s3.minio_extensions import refuse_parameters
 from objstore.s3.misdirected import require_level, require_named
 from objstore.s3.operation import Operation
 from objstore.s3.operations import OPERATIONS, OPERATIONS_BY_NAME, SUBRESOURCES
@@ -37,11 +39,8 @@ FOREIGN_SUBRESOURCES: Final = frozenset(
         "append",
         "compose",
         "events",
-        "lambdaArn",
         "metadata",
         "position",
-        "replication-check",
-        "replication-reset-cancel",
         "snapshot",
         "symlink",
         "usage",
@@ -162,6 +161,7 @@ def _row_of(request: S3Request) -> Operation:
                 "Listening to all buckets is not implemented by this server. Name a bucket.",
                 operation="ListenNotification",
             )
+        refuse_parameters(query.first)
         flag = _subresource(method, query)
         headers = _with_hoisted_sources(headers, query)
         rows = _ROWS.get((method, level, flag), ())

@@ -16,7 +16,7 @@ from objstore.metadata.state_machine.commands import (
     CreateUpload,
     PutPart,
 )
-from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
+from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import BadRequestError, NoSuchUpload
 from objstore.model.objects import Conditions, Part, Upload, new_upload
 from objstore.s3.copy_source import check_source_range
@@ -179,6 +179,7 @@ class MultipartService:
             location=f"{call.bucket_url}/{encode_key(request.key)}",
             encryption=encryption,
             size=done.size,
+            is_checksum_asked=_is_checksum_asked(request, upload, done.checksum),
         )
 
     async def abort_multipart_upload(
@@ -273,6 +274,17 @@ class MultipartService:
             )
             await self._writes.commit(call, command)
         return part
+
+
+def _is_checksum_asked(
+    request: CompleteMultipartUploadInput, upload: Upload | None, checksum: Checksum | None
+) -> bool:
+    """A repeated completion no longer finds the upload, and can judge only by its own fields and by the algorithm."""
+    if upload is not None and upload.checksum_algorithm is not None:
+        return True
+    is_default = checksum is None or checksum.algorithm is ChecksumAlgorithm.CRC64NVME
+    is_named = request.checksum or request.checksum_type or any(p.checksums for p in request.parts)
+    return bool(is_named) or not is_default
 
 
 def _judge_part_checksum(upload: Upload, claimed: ChecksumAlgorithm | None) -> None:

@@ -103,6 +103,8 @@ from objstore.s3.form_policy import parse_policy
 from objstore.s3.hosts import HostNames
 from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import decode_batch
+from objstore.s3.minio_dialect import dialect_rows
+from objstore.s3.minio_extensions import refuse_headers
 from objstore.s3.operation import BodyKind
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rename import parse_rename
@@ -189,6 +191,8 @@ def fuzz_headers(data: bytes) -> None:
         operation = resolve(request)
         with _refusals_are_answers():
             expected_checksums(request)
+        with _refusals_are_answers():
+            refuse_headers(request)
         is_told = operation.body is not BodyKind.XML and not operation.is_signed_in_form
         if operation.decode is not None and is_told:
             operation.decode(request, None)
@@ -256,9 +260,13 @@ def fuzz_document(data: bytes) -> None:
         operation = resolve(request)
         if operation.decode is not None and operation.body is BodyKind.XML:
             document = xml.decode(body, bytes_max=operation.body_bytes_max) if body else None
-            operation.decode(request, document)
+            with _refusals_are_answers():
+                operation.decode(request, document)
+            if document is not None and (minio := _DIALECT.get(operation.name)) and minio.decode:
+                minio.decode(request, document)
 
 
+_DIALECT: Final = dialect_rows(is_enabled=True)
 _KINDS: Final = (None, *ChecksumAlgorithm)
 
 

@@ -22,9 +22,9 @@ def test_forced_deletions_are_rejected_and_change_nothing(run):
             await client.s3("DELETE", "folder/key", b"", FORCE),
             await client.s3("DELETE", "folder/", b"", FORCE),
             await client.s3("POST", "", batch, FORCE | digest, delete=""),
+            await client.s3("DELETE", "", b"", FORCE),
         ):
             assert (response.status, response.element("Header")) == (501, "x-minio-force-delete")
-        assert (await client.s3("DELETE", "", b"", FORCE)).code == "BucketNotEmpty"
         assert await client.versions() == versions
         await client.ok("DELETE", "folder/key", b"", {"x-minio-force-delete": "false"})
         assert await client.contents() == {}

@@ -8,6 +8,7 @@ from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operations import OPERATIONS, check_table
 from tests.kit.error_classes import error_leaves
 from tools.pages.limits import kept_part, limits_page
+from tools.pages.minio_sdks import minio_sdks_page
 from tools.pages.operations import operations_page
 from tools.pages.settings import settings_page
 
@@ -46,6 +47,10 @@ def test_limits_page_is_what_the_constants_say(root) -> None:
 
 def test_operations_page_is_current(root) -> None:
     assert (root / "docs" / "s3-operations.md").read_text(encoding="utf-8") == operations_page()
+
+
+def test_minio_sdks_page_is_current(root) -> None:
+    assert (root / "docs" / "minio-sdks.md").read_text(encoding="utf-8") == minio_sdks_page()
 
 
 def test_every_limit_is_applied(sources) -> None:

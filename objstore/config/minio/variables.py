@@ -139,6 +139,7 @@ class MinioVariables:
             "address": self.address(),
             "console_address": console if self.is_on("MINIO_BROWSER") else "",
             "default_cors_origins": _items(self.text("MINIO_API_CORS_ALLOW_ORIGIN") or "*"),
+            "minio_dialect": True,
             "signature_v2": True,
             "ignore_canned_acls": True,
             "list_accessible_buckets": True,

@@ -24,6 +24,7 @@ from objstore.model.errors import (
     MaxPostPreDataLengthExceeded,
 )
 from objstore.model.limits import FORM_FIELDS_BYTES_MAX, KIB, MIB
+from objstore.s3.minio_extensions import refuse_field
 
 __all__ = ["FormDecoder", "boundary_of"]
 
@@ -184,6 +185,7 @@ class FormDecoder:
                 raise InvalidArgument(
                     "POST requires each field only once.", argument_name=name, argument_value=""
                 )
+            refuse_field(name)
             self._field = name
 
     def _close_part(self) -> None:

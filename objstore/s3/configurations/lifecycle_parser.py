@@ -20,7 +20,6 @@ from objstore.model.errors import (
     BadRequestError,
     InvalidArgument,
     MalformedXml,
-    NotImplementedByStore,
     ObjstoreError,
 )
 from objstore.model.instant import MS_PER_DAY, Instant
@@ -36,6 +35,7 @@ from objstore.model.lifecycle import (
 from objstore.model.lifecycle_actions import CLASS_ORDER
 from objstore.model.limits import KEY_BYTES_MAX, LIFECYCLE_RULES_MAX
 from objstore.model.objects import Tags
+from objstore.s3.minio_extensions import without_extensions
 from objstore.s3.tagging import tag_set_of
 from objstore.s3.xml import Element
 
@@ -59,9 +59,6 @@ _CHILDREN: Final[dict[str, tuple[str, ...]]] = {
 }
 """The elements that each element may contain. All others contain text."""
 _REPEATABLE: Final = frozenset({"Tag", "Transition", "NoncurrentVersionTransition"})
-_MINIO_EXTENSIONS: Final = frozenset(
-    {"ExpiredObjectAllVersions", "DelMarkerExpiration", "AllVersionsExpiration"}
-)
 
 _ID_LENGTH_MAX: Final = 255
 _RETAINED_MAX: Final = 100
@@ -82,8 +79,9 @@ def parse_lifecycle(root: Element) -> Lifecycle:
             f"A lifecycle configuration must have 1 to {LIFECYCLE_RULES_MAX} rules, not {len(root.children)}."
         )
     rules = []
-    for number, element in enumerate(root.children, 1):
+    for number, written in enumerate(root.children, 1):
         try:
+            element = without_extensions(written)
             _check_structure(element)
             rules.append(_rule(element))
         except ObjstoreError as error:
@@ -109,11 +107,6 @@ def _check_structure(element: Element) -> None:
         raise MalformedXml(f"{name} must contain elements, not text.")
     seen = set()
     for child in element.children:
-        if child.name in _MINIO_EXTENSIONS:
-            raise NotImplementedByStore(
-                f"The MinIO extension {child.name} is not supported. "
-                "Combine Expiration with NoncurrentVersionExpiration instead."
-            )
         if child.name not in _CHILDREN.get(name, ()):
             raise MalformedXml(f"{name} cannot contain {child.name}.")
         if child.name in seen and child.name not in _REPEATABLE:

@@ -27,6 +27,7 @@ from objstore.s3.inputs import (
     PreflightInput,
     PutBucketVersioningInput,
 )
+from objstore.s3.minio_extensions import without_extensions
 from objstore.s3.request import Headers, S3Request
 from objstore.s3.tagging import tag_set_of
 from objstore.s3.tokens import bucket_listing, decode_token
@@ -120,7 +121,7 @@ def _configuration(document: Element | None) -> tuple[str | None, Tags]:
 
 def put_bucket_versioning(request: S3Request, document: Element | None) -> PutBucketVersioningInput:
     """Read PutBucketVersioning (s3 rule 4.15.1). Deletes guarded by a device (`MfaDelete`) are not offered."""
-    root = document_of(document, "VersioningConfiguration")
+    root = without_extensions(document_of(document, "VersioningConfiguration"))
     root.only(("Status", "MfaDelete", "MFADelete"))
     for name in ("MfaDelete", "MFADelete"):
         if root.text_of(name) not in {None, "Disabled"}:

@@ -263,7 +263,6 @@ def _replaces(headers: Headers, what: str) -> bool:
 def delete_object(request: S3Request, _document: Element | None) -> DeleteObjectInput:
     """Read DeleteObject; `x-amz-mfa` means nothing without MFA delete (s3 rules 4.14.2 and 4.14.8)."""
     headers = request.headers
-    refusals.refuse(headers, refusals.DELETE_HEADERS)
     version_id = version_of(request)
     return DeleteObjectInput(
         bucket_of(request),
@@ -277,7 +276,6 @@ def delete_object(request: S3Request, _document: Element | None) -> DeleteObject
 
 def delete_objects(request: S3Request, document: Element | None) -> DeleteObjectsInput:
     """Read DeleteObjects (s3 rule 4.14.3); it is the one call where a digest is never optional (3.1.2)."""
-    refusals.refuse(request.headers, refusals.DELETE_HEADERS)
     require_digest(request.headers)
     root = document_of(document, "Delete")
     listed = root.children_named("Object")

@@ -17,12 +17,10 @@ from objstore.model.errors import (
 )
 from objstore.s3.acl import CANNED
 from objstore.s3.arguments import invalid_argument
-from objstore.s3.header_plan import SNOWBALL_HEADER
 from objstore.s3.request import Headers
 
 __all__ = [
     "ACCESS_HEADERS",
-    "DELETE_HEADERS",
     "READ_HEADERS",
     "WRITE_HEADERS",
     "not_implemented",
@@ -59,25 +57,6 @@ def _never(name: str, _headers: Headers) -> None:
     raise not_implemented(name)
 
 
-def _auto_extract(name: str, headers: Headers) -> None:
-    """MinIO stores the members of such an archive, so the client would not find its objects."""
-    if headers[name].strip().lower() == "true":
-        raise NotImplementedByStore(
-            "Extracting an uploaded archive (snowball) is not implemented. Upload its files as separate objects.",
-            header=name,
-        )
-
-
-def _force_delete(name: str, headers: Headers) -> None:
-    """MinIO removes every version below the key as a prefix. An ordinary delete would report success and leave them."""
-    if headers[name].strip().lower() not in {"false", "f", "0"}:
-        raise NotImplementedByStore(
-            "Forced deletion (mc rm --purge) is not implemented, and nothing was deleted. "
-            "Delete each version instead, for example with mc rm --recursive --versions --force.",
-            header=name,
-        )
-
-
 # --- encryption (s3 rule 4.17.6)
 
 
@@ -111,13 +90,9 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     f"{_LOCK}-event-hold-duration-years": _never,
     # Without append, ignoring it would overwrite the object with its own tail (s3 rule 8.3.1).
     "x-amz-write-offset-bytes": _never,
-    SNOWBALL_HEADER: _auto_extract,
     **ACCESS_HEADERS,
 }
 """The rules for requests that create an object."""
-
-DELETE_HEADERS: Final[Mapping[str, Rule]] = {"x-minio-force-delete": _force_delete}
-"""For deletions of objects. DeleteBucket ignores the header, because it succeeds only if nothing remains."""
 
 READ_HEADERS: Final[Mapping[str, Rule]] = {_SSE: _fixed_elsewhere}
 """For reads of objects and their attributes."""

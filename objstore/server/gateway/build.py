@@ -266,6 +266,7 @@ def _edge(
         default_cors=default_configuration(settings.s3.default_cors_origins),
         ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
         lists_accessible_buckets=settings.s3.list_accessible_buckets,
+        has_minio_dialect=settings.s3.minio_dialect,
         allows_sse_c_over_http=settings.s3.allow_sse_c_over_http,
     )
 

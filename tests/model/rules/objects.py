@@ -95,6 +95,16 @@ class Objects(Machine):
     def delete_by_id(self, actor, entry, position):
         self.delete_version(actor, entry, pick(self.bucket.versions(), position))
 
+    @step(at_most=1, upload=uploads, delete=deletes, key=keys)
+    def use_minio_extensions(self, upload, delete, key):
+        """No entry point ignores them. The invariants then find the key unchanged."""
+        where = self.clients[ROOT], self.bucket.name, key
+        for response in (
+            upload(*where, {"x-minio-meta-color": "red"}, b"never stored"),
+            delete(*where, {"x-minio-force-delete": "true"}, ""),
+        ):
+            assert not response.ok, response
+
     @precondition(has_objects)
     @step(actor=actors, position=picks, tag=tags)
     def set_tag(self, actor, position, tag):

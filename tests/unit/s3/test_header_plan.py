@@ -12,7 +12,7 @@ SDK_PUT = (
 
 
 def test_an_ordinary_upload_has_no_options():
-    expected = HeaderPlan(("x-amz-meta-b", "x-amz-meta-a"), ("x-amz-checksum-crc32",), False)
+    expected = HeaderPlan(("x-amz-meta-b", "x-amz-meta-a"), ("x-amz-checksum-crc32",), False, ())
     assert PLANS[SDK_PUT] == expected
 
 

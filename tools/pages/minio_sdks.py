@@ -1,0 +1,81 @@
+"""Generator of docs/minio-sdks.md, from the tables of differences and extensions. `make docs` writes the page."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from objstore.s3.minio_dialect import DIFFERENCES, Difference
+from objstore.s3.minio_extensions import EXTENSIONS, Extension
+
+__all__ = ["minio_sdks_page"]
+
+_PAGE: Final = """\
+# MinIO's SDKs
+
+minio-go, minio-java, minio-js and minio-py work with `objstore-node server`. [Conformance](conformance.md) has the results of
+their own test suites. `make docs` generates this page from the tables that the server uses.
+
+## Where `server` differs from AWS
+
+In a few places, MinIO's SDKs cannot work with AWS's behavior. `server` therefore turns on the setting
+[`minio_dialect`](settings.md#minio_dialect). `serve` behaves like AWS unless you set it. The AWS SDKs work either way.
+
+| Operation | AWS and `serve` | `server` | Why |
+|---|---|---|---|
+{differences}
+
+An object has its checksum even if the response omits it. To get a CRC64NVME from CompleteMultipartUpload, name the algorithm in
+CreateMultipartUpload.
+
+## Extensions that work
+
+These work under `server` and `serve`.
+
+| Extension | Notes |
+|---|---|
+| Listings with metadata and tags (`metadata=true`) | |
+| Unsorted listings (`unsorted=true`) | The listing is sorted, which is one of the allowed orders |
+| Listening for a bucket's events (`events`) | Events for reads are [never sent](notifications.md#minio-compatibility) |
+| Replication metrics and resync, `DeleteReplication` | See [`mc replicate`](targets.md#mc-replicate) |
+| `AssumeRoleWithLDAPIdentity` | See [LDAP](ldap.md) |
+| Lifecycle rules with `withUpdatedAt`, which minio-go always sends | The response has no time of the last change |
+| The admin API | See [`mc admin`](migrating-from-minio.md#mc-admin-and-minioadmin) for the commands |
+
+## Extensions that get 501
+
+The server responds with `501 NotImplemented` and the name of the extension, and changes nothing. A header or element that is
+empty or `false` asks for nothing, and is accepted.
+
+| Feature | How a request names it | Notes |
+|---|---|---|
+{extensions}
+
+So do appends (`x-amz-write-offset-bytes`), writes with `If-Match: *` or an ETag in `If-None-Match`, listening to all buckets,
+a resync with `older-than`, and S3 Select. A forced creation of a new bucket and a forced deletion of an empty bucket succeed.
+"""
+
+
+def minio_sdks_page() -> str:
+    """Return the whole page."""
+    return _PAGE.format(
+        differences="\n".join(map(_difference, DIFFERENCES)),
+        extensions="\n".join(map(_extension, EXTENSIONS)),
+    )
+
+
+def _difference(row: Difference) -> str:
+    minio = row.minio
+    if row.user_agent:
+        reach = "also under `serve`" if row.is_for_all else "only, under both commands,"
+        minio += f" ({reach} if the `User-Agent` contains `{row.user_agent}`)"
+    return f"| {row.operation} | {row.aws} | {minio} | {row.reason} |"
+
+
+def _extension(row: Extension) -> str:
+    names = ", ".join(f"`{name}`" for name in row.names)
+    return f"| {row.feature} | {row.place.value} {names} | {row.advice} |"
+
+
+if __name__ == "__main__":
+    Path("docs/minio-sdks.md").write_text(minio_sdks_page(), encoding="utf-8")
