@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -33,8 +33,6 @@ from objstore.service.notifications import EventStream
 from objstore.service.objects import ObjectStream
 
 __all__ = ["AuthorizedEvents", "Responder"]
-
-_PING: Final = b'{"Records":null}\n'
 
 
 class AuthorizedEvents(NamedTuple):
@@ -69,8 +67,8 @@ class Responder:
             return send_stream(send, reply, headers, output.chunks)
         if request.method == "GET":
             if isinstance(output, AuthorizedEvents):
-                exchange.status, headers = 200, encode(output.stream, request).headers + headers
-                return send_events(send, headers, output.stream, output.authorize)
+                exchange.status, reply = 200, encode(output.stream, request)
+                return send_events(send, reply.headers + headers, reply.body, *output)
             request = msgspec.structs.replace(request, display_name=self._identities.display_name)
         reply = encode(output, request)
         exchange.status = reply.status
@@ -148,22 +146,23 @@ class Responder:
 async def send_events(
     send: Send,
     headers: HeaderPairs,
+    keep_alive: bytes,
     stream: EventStream,
     authorize: Callable[[], Awaitable[BucketRecord]],
 ) -> int:
     """Stream ListenBucketNotification until the client leaves, the server stops or `authorize` fails. Return the bytes sent.
 
     Authorization is repeated for each page, so a revoked key or a changed policy ends the stream. Clients then reconnect, and
-    get the error. A line without records keeps the connection alive and detects a client that has left.
+    get the error. `keep_alive` is sent when there is no event, which also detects a client that has left.
     """
     await send({"type": "http.response.start", "status": 200, "headers": headers})
-    sent, lines = 0, _PING
+    sent, lines = 0, keep_alive
     with suppress(ObjstoreError):
         bucket = await authorize()
         while True:
             await send({"type": "http.response.body", "body": lines, "more_body": True})
             sent += len(lines)
-            lines = await stream.read(bucket) or _PING
+            lines = await stream.read(bucket) or keep_alive
             bucket = await authorize()
     with suppress(ObjstoreError):
         await send({"type": "http.response.body", "body": b""})

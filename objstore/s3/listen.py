@@ -13,6 +13,7 @@ from objstore.s3.request import S3Request
 
 __all__ = ["LISTEN"]
 
+_KEEP_ALIVE: Final = b'{"Records":null}\n'
 _HEADERS: Final = [
     (b"Content-Type", b"text/event-stream"),
     (b"Cache-Control", b"no-cache"),
@@ -38,5 +39,5 @@ LISTEN: Final = row(
     parameters="prefix suffix ping",
     handler="listen_bucket_notification",
     decode=_decode,
-    encode=lambda _output, _request: Reply(200, _HEADERS),
+    encode=lambda _output, _request: Reply(200, _HEADERS, _KEEP_ALIVE),
 )

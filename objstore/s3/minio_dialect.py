@@ -5,22 +5,27 @@ A difference applies with the setting `minio_dialect`, which `server` turns on. 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from objstore.model.encryption import DefaultEncryption
 from objstore.model.errors import NotImplementedByStore
 from objstore.model.lifecycle_actions import CLASS_ORDER
 from objstore.s3.operation import Decoder, Encoder, Operation
 from objstore.s3.operations import OPERATIONS_BY_NAME
-from objstore.s3.outputs import CompleteMultipartUploadOutput
+from objstore.s3.outputs import CompleteMultipartUploadOutput, CopyObjectOutput
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.xml import Element
 
 __all__ = ["DIFFERENCES", "Difference", "dialect_rows"]
+
+_OLD_JAVA: Final = re.compile(r"minio-java/(?:[0-7]|8\.[0-5])\.")
+_GRANTEE: Final = re.compile(rb'<Grantee [^>]*xsi:type="(\w+)">')
 
 
 class Difference(NamedTuple):
@@ -38,6 +43,10 @@ class Difference(NamedTuple):
     """False if other clients keep AWS's response even with the setting."""
 
 
+def _user_agent(request: S3Request) -> str:
+    return request.headers.get("user-agent", "").lower()
+
+
 def _status_200(encode: Encoder, output: object, request: S3Request) -> Reply:
     return replace(encode(output, request), status=200)
 
@@ -45,13 +54,40 @@ def _status_200(encode: Encoder, output: object, request: S3Request) -> Reply:
 def _only_requested_checksum(
     encode: Encoder, output: CompleteMultipartUploadOutput, request: S3Request
 ) -> Reply:
-    return encode(output if output.is_checksum_asked else replace(output, checksum=None), request)
+    is_shown = output.is_checksum_asked and not _OLD_JAVA.search(_user_agent(request))
+    return encode(output if is_shown else replace(output, checksum=None), request)
+
+
+def _etag_header(encode: Encoder, output: CopyObjectOutput, request: S3Request) -> Reply:
+    reply = encode(output, request)
+    return replace(reply, headers=[*reply.headers, (b"ETag", f'"{output.etag}"'.encode())])
+
+
+def _grantee_types(encode: Encoder, output: object, request: S3Request) -> Reply:
+    reply = encode(output, request)
+    return replace(reply, body=_GRANTEE.sub(rb"\g<0><Type>\1</Type>", reply.body))
+
+
+def _only_default_encryption(
+    encode: Encoder, output: DefaultEncryption | None, request: S3Request
+) -> Reply:
+    """Other clients still see the options that are on."""
+    if output is not None and "minio-java" in _user_agent(request):
+        output = None if output.mode is None else DefaultEncryption(output.mode, output.key_id)
+    reply = encode(output, request)
+    body = reply.body.replace(b"<BucketKeyEnabled>false</BucketKeyEnabled>", b"")
+    return replace(reply, body=body)
 
 
 def _lower_case_filter_names(encode: Encoder, output: object, request: S3Request) -> Reply:
     reply = encode(output, request)
     body = reply.body.replace(b"<Name>Prefix<", b"<Name>prefix<")
     return replace(reply, body=body.replace(b"<Name>Suffix<", b"<Name>suffix<"))
+
+
+def _blank_keep_alive(encode: Encoder, output: object, request: S3Request) -> Reply:
+    reply = encode(output, request)
+    return reply if "ping" in request.query else replace(reply, body=b" ")
 
 
 def _lifecycle(decode: Decoder, request: S3Request, root: Element) -> Any:
@@ -76,9 +112,33 @@ DIFFERENCES: Final = (
     Difference(
         "CompleteMultipartUpload",
         "returns a CRC64NVME checksum that the client did not ask for",
-        "returns a checksum only if the upload asked for one",
+        "returns a checksum only if the upload asked for one, and never to minio-java before 8.6",
         "minio-java 8.5 cannot parse the result, and reports a null ETag",
         encode=_only_requested_checksum,
+    ),
+    Difference(
+        "CopyObject",
+        "the ETag is in the body",
+        "it is also in the header `ETag`",
+        "minio-js reports an empty ETag",
+        encode=_etag_header,
+    ),
+    *(
+        Difference(
+            operation,
+            "the type of a grantee is an attribute",
+            "it is also in the element `Type`",
+            "minio-java from 8.6 cannot parse the ACL",
+            encode=_grantee_types,
+        )
+        for operation in ("GetBucketAcl", "GetObjectAcl")
+    ),
+    Difference(
+        "GetBucketEncryption",
+        "always has `BucketKeyEnabled`",
+        "has it only if it is true. minio-java gets nothing but the default algorithm and key",
+        "minio-java 8 cannot parse the configuration",
+        encode=_only_default_encryption,
     ),
     Difference(
         "PutBucketTagging",
@@ -103,6 +163,14 @@ DIFFERENCES: Final = (
         encode=_lower_case_filter_names,
         user_agent="minio",
         is_for_all=False,
+    ),
+    Difference(
+        "ListenBucketNotification",
+        "a line without records keeps the connection alive",
+        "a space does, unless the request has `ping`",
+        "minio-java delivers the line as a notification without events",
+        encode=_blank_keep_alive,
+        user_agent="minio-java",
     ),
     Difference(
         "PutBucketLifecycleConfiguration",
@@ -138,5 +206,5 @@ def _adapted(row: Operation, difference: Difference) -> Operation:
 def _by_client(
     user_agent: str, minio: Operation, aws: Operation, output: object, request: S3Request
 ) -> Reply:
-    row = minio if user_agent in request.headers.get("user-agent", "").lower() else aws
+    row = minio if user_agent in _user_agent(request) else aws
     return row.encode(output, request)  # type: ignore[misc]  # every adapted row has an encoder

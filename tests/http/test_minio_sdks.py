@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import anyio
 import pytest
 
+from objstore.model.errors import ClientDisconnected
 from objstore.s3.minio_extensions import EXTENSIONS, Place
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST, open_web
@@ -50,7 +51,7 @@ def versioning(more):
     return f"<VersioningConfiguration><Status>Enabled</Status>{more}</VersioningConfiguration>"
 
 
-async def completions(web, algorithm):
+async def completions(web, algorithm, agent=()):
     """Upload one part. Return the element names in the results of the completion and of its repetition."""
     headers = [("x-amz-checksum-algorithm", algorithm)] if algorithm else []
     if algorithm == "CRC32":
@@ -60,7 +61,7 @@ async def completions(web, algorithm):
     part = await web.ask("PUT", "/box/k", [*upload, ("partNumber", "1")], body=b"data")
     listed = f"<Part><PartNumber>1</PartNumber><ETag>{part.headers['etag']}</ETag></Part>"
     body = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
-    answers = [await web.ask("POST", "/box/k", upload, body=body) for _ in range(2)]
+    answers = [await web.ask("POST", "/box/k", upload, agent, body) for _ in range(2)]
     return [set(re.findall(r"<(\w+)>", answer.body.decode())) for answer in answers]
 
 
@@ -87,6 +88,54 @@ def test_only_server_responds_in_minios_form(in_both_modes):
         tier = "<Filter/><Transition><Days>1</Days><StorageClass>WARM</StorageClass></Transition>"
         tiered = await configure(web, "lifecycle", lifecycle(tier))
         assert tiered.code == ("NotImplemented" if is_server else "MalformedXML")
+
+    in_both_modes(story)
+
+
+def test_server_adds_and_omits_what_the_strict_parsers_need(in_both_modes):
+    async def story(web, is_server):
+        await web.ask("PUT", "/box/k", body=b"data")
+        copied = await web.ask("PUT", "/box/copy", headers=[("x-amz-copy-source", "/box/k")])
+        assert copied.headers.get("etag") == (
+            f'"{md5(b"data").hexdigest()}"' if is_server else None
+        )
+        for path in ("/box", "/box/k"):
+            acl = await web.ask("GET", path, [("acl", "")])
+            assert acl.element("Type") == ("CanonicalUser" if is_server else "")
+
+        java = [("user-agent", "MinIO (Linux; amd64) minio-java/8.5.17")]
+        assert ("ChecksumType" in (await completions(web, "CRC32", java))[0]) != is_server
+        default = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>"
+        for value in ("false", "true"):
+            rule = f"<Rule>{default}<BucketKeyEnabled>{value}</BucketKeyEnabled></Rule>"
+            root = "ServerSideEncryptionConfiguration"
+            assert (await configure(web, "encryption", f"<{root}>{rule}</{root}>")).status == 200
+            for headers in ([], java):
+                answer = await web.ask("GET", "/box", [("encryption", "")], headers)
+                is_hidden = is_server and (headers or value == "false")
+                assert answer.element("SSEAlgorithm") == "AES256"
+                assert answer.element("BucketKeyEnabled") == ("" if is_hidden else value)
+
+    in_both_modes(story)
+
+
+def test_a_listener_without_ping_gets_no_empty_records_from_server(in_both_modes):
+    async def story(web, is_server):
+        async def first_bytes(*query):
+            bodies = []
+
+            async def send(message):
+                if message.get("body"):
+                    bodies.append(message["body"])
+                    raise ClientDisconnected
+
+            call = web.signed("GET", "/box", [("events", "s3:ObjectCreated:*"), *query])
+            await web.send(call, send=send)
+            return bodies[0]
+
+        line = b'{"Records":null}\n'
+        assert await first_bytes(("ping", "10")) == line
+        assert await first_bytes() == (b" " if is_server else line)
 
     in_both_modes(story)
 

@@ -21,7 +21,7 @@ their own test suites. `make docs` generates this page from the tables that the 
 In a few places, MinIO's SDKs cannot work with AWS's behavior. `server` therefore turns on the setting
 [`minio_dialect`](settings.md#minio_dialect). `serve` behaves like AWS unless you set it. The AWS SDKs work either way.
 
-| Operation | AWS and `serve` | `server` | Why |
+| Operation | `serve` | `server` | Why |
 |---|---|---|---|
 {differences}
 
