@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final, NamedTuple
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 
@@ -14,6 +16,7 @@ __all__ = [
     "NotificationRule",
     "Notifications",
     "causes_of",
+    "filter_readings",
     "is_event_type",
 ]
 
@@ -88,6 +91,16 @@ class Notifications(msgspec.Struct, frozen=True, array_like=True):
     """The notification configuration of a bucket."""
 
     rules: tuple[NotificationRule, ...]
+
+
+@lru_cache(256)
+def filter_readings(value: str | None) -> tuple[bytes, ...]:
+    """Return the texts that a prefix or suffix stands for: itself, as on MinIO, and its URL decoding, as on S3.
+
+    A `+` is decoded both as a space and as itself.
+    """
+    text = value or ""
+    return tuple({text.encode(), unquote_to_bytes(text), unquote_to_bytes(text.replace("+", " "))})
 
 
 def is_event_type(text: str) -> bool:

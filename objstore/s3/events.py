@@ -13,7 +13,7 @@ import msgspec
 
 from objstore.model.changes import Cause, Change
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.notifications import EVENT_NAMES, NotificationRule, causes_of
+from objstore.model.notifications import EVENT_NAMES, NotificationRule, causes_of, filter_readings
 from objstore.model.objects import BucketRecord
 from objstore.s3.dates import iso_date
 
@@ -168,10 +168,19 @@ def _key_filter(
 ) -> Callable[[bytes], object] | None:
     """Return the test for keys, or None if all pass. MinIO reads `*` and `?` as wildcards, and S3 as themselves."""
     if has_wildcards and {"*", "?"} & set(prefix + suffix):
-        pattern = re.compile(translate(f"{prefix}*{suffix}".replace("[", "[[]")))
+        globs = (f"{start}*{end}" for start in _globs(prefix) for end in _globs(suffix))
+        pattern = re.compile("|".join(map(translate, globs)))
         return lambda key: pattern.match(key.decode("utf-8", "replace"))
-    start, end = prefix.encode(), suffix.encode()
-    return (lambda key: key.startswith(start) and key.endswith(end)) if start or end else None
+    start, end = filter_readings(prefix), filter_readings(suffix)
+    return (lambda key: key.startswith(start) and key.endswith(end)) if prefix or suffix else None
+
+
+def _globs(value: str) -> set[str]:
+    """Return the readings of a filter as patterns of `fnmatch`. An encoded `*`, `?` or `[` stands for itself."""
+    literal = value.replace("[", "[[]")
+    escaped = re.sub(r"(?i)%(2A|3F|5B)", r"[\g<0>]", literal)
+    decoded = (one for one in filter_readings(escaped) if one != escaped.encode())
+    return {literal, *(one.decode("utf-8", "replace") for one in decoded)}
 
 
 def _time_text(at: Instant) -> str:

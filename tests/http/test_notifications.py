@@ -10,6 +10,7 @@ import socket
 import ssl
 import sys
 from contextlib import asynccontextmanager
+from urllib.parse import quote, unquote_plus
 
 import pytest
 from structlog.testing import capture_logs
@@ -172,6 +173,13 @@ def test_rules_are_validated_and_read_back(run, receiver):
             ("InvalidArgument", "more than one", rule(CREATED, prefix="a", Prefix="b")),
             ("InvalidArgument", "1024 bytes", rule(CREATED, prefix="é" * 513)),
             ("InvalidArgument", "overlap", rule(CREATED), rule("s3:ObjectCreated:Put", suffix="a")),
+            (
+                "InvalidArgument",
+                "overlap",
+                rule(CREATED, prefix="a="),
+                rule(CREATED, prefix="a%3D1"),
+            ),
+            ("InvalidArgument", "overlap", rule(CREATED, suffix="+b"), rule(CREATED, suffix="a b")),
             ("InvalidArgument", "Same ID", rule(CREATED, more=twice), rule(REMOVED, more=twice)),
             ("InvalidArgument", "at most 100", *[rule(CREATED)] * 101),
             ("MalformedXML", "", rule()),
@@ -416,6 +424,30 @@ def test_filters_have_wildcards_only_for_minio(run, receiver, layout, expected):
             await put(web, f"/box/{key}")
         records = await asyncio.to_thread(receiver.wait, len(expected))
         assert [one["s3"]["object"]["key"] for one in records] == expected
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("layout", "filters", "ignored", "selected"),
+    [
+        ("s3", {"prefix": "d%3D", "suffix": "+%C3%A9"}, "d=1é", ["d=1 é", "d=1+é", "d%3D+%C3%A9"]),
+        ("s3", {"prefix": "100%", "suffix": "%ff"}, "100", ["100%ff"]),
+        ("minio", {"prefix": "?%3D%5B%2a"}, "d=[1", ["d=[*", "e%3D%5B%2a"]),
+    ],
+)
+def test_filters_match_as_written_and_decoded(run, receiver, layout, filters, ignored, selected):
+    async def story(web):
+        await add(web, receiver.url, format=layout, connections="1")
+        await configure(web, rule(CREATED, **filters))
+        stored = (await web.ask("GET", "/box", (("notification", ""),))).body.decode()
+        assert all(f"<Value>{value}</Value>" in stored for value in filters.values())
+        for key in (ignored, *selected):
+            await put(web, f"/box/{quote(key)}")
+        records = await asyncio.to_thread(receiver.wait, len(selected))
+        assert sorted(unquote_plus(one["s3"]["object"]["key"]) for one in records) == sorted(
+            selected
+        )
 
     run(story)
 

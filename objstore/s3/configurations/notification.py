@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from hashlib import sha256
-from itertools import combinations
+from itertools import combinations, product
 from typing import Final
 
 from objstore.model.errors import InvalidArgument, MalformedXml, NotImplementedByStore
-from objstore.model.notifications import NotificationRule, Notifications, causes_of, is_event_type
+from objstore.model.notifications import (
+    NotificationRule,
+    Notifications,
+    causes_of,
+    filter_readings,
+    is_event_type,
+)
 from objstore.model.targets import target_name
 from objstore.model.versioned import RecordCodec
 from objstore.s3.arguments import invalid_argument
@@ -135,14 +141,15 @@ def _filters(element: Element | None) -> dict[str, str]:
 
 def _overlap(first: NotificationRule, second: NotificationRule) -> bool:
     """S3 rejects rules that could select the same event. MinIO rejects only a repeated rule."""
-    prefixes = sorted((first.prefix or "", second.prefix or ""), key=len)
-    suffixes = sorted((first.suffix or "", second.suffix or ""), key=len)
     if first.is_minio or second.is_minio:
         is_same = first.arn == second.arn and set(first.events) == set(second.events)
-        return is_same and prefixes[0] == prefixes[1] and suffixes[0] == suffixes[1]
+        filters = {(rule.prefix or "", rule.suffix or "") for rule in (first, second)}
+        return is_same and len(filters) == 1
+    prefixes = product(filter_readings(first.prefix), filter_readings(second.prefix))
+    suffixes = product(filter_readings(first.suffix), filter_readings(second.suffix))
     return (
-        prefixes[1].startswith(prefixes[0])
-        and suffixes[1].endswith(suffixes[0])
+        any(one.startswith(other) or other.startswith(one) for one, other in prefixes)
+        and any(one.endswith(other) or other.endswith(one) for one, other in suffixes)
         and bool(causes_of(first.events, is_minio=False) & causes_of(second.events, is_minio=False))
     )
 
