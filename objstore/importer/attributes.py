@@ -6,6 +6,7 @@ from collections.abc import Collection
 from urllib.parse import parse_qsl
 
 from objstore.importer.context import Context
+from objstore.importer.default_retention import PLACEHOLDER
 from objstore.importer.records import Attributes, Claim, Difference, ItemError, Source
 from objstore.importer.remote import RemoteBucket
 from objstore.model.instant import Instant
@@ -50,14 +51,14 @@ async def update_attributes(
         is_known = ("tags" if name == "tags" else "lock") in differences
         if new == there or (new == before and not is_known):
             continue
-        if there != before and not context.options.overwrite:
+        if there not in (before, PLACEHOLDER) and not context.options.overwrite:
             conflicts.append(name)
             continue
         if context.options.dry_run:
             continue
         subresource, body = _request(name, new, context.clock.now())
         headers = content_md5(body)
-        if subresource == "retention" and there:
+        if subresource == "retention" and there not in ("", PLACEHOLDER):
             headers["x-amz-bypass-governance-retention"] = "true"
         query = {subresource: "", **destination.selector(copy)}
         await destination.client.request(

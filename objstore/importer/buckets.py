@@ -223,7 +223,7 @@ class BucketSetup:
             )
             return
         present = await self._present(name)
-        if _digest(present) != _digest(wanted):
+        if _content(present) != _content(wanted):
             is_default = not copied and name in _DEFAULTS and self._note("created")
             protects = wanted.body and (
                 name == "object-lock" or (name == "policy" and denials_of(wanted.body))
@@ -325,6 +325,11 @@ class BucketSetup:
 def _digest(setting: Setting) -> str:
     content = setting.body + setting.minimum_size.encode()
     return hashlib.sha256(content).hexdigest() if setting.body else ""
+
+
+def _content(setting: Setting) -> tuple[bytes, str]:
+    """MinIO omits the XML declaration, so the import of another prefix would not recognize its configurations."""
+    return re.sub(rb"\A<\?xml[^>]*>\s*", b"", setting.body), setting.minimum_size
 
 
 def _text(data: bytes) -> str:

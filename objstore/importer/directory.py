@@ -38,7 +38,6 @@ class DirectorySource:
     """Implements `Source`. Symbolic links are never followed, and paths that start with `ignored` are left out."""
 
     lists_attributes = True
-    is_locked = False
 
     def __init__(
         self, root: Path, bucket: str, prefix: bytes, report: Report, ignored: Path

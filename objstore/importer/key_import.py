@@ -181,6 +181,8 @@ class KeyImport:
         elif claim.version.obstacle:
             # A restored object keeps its storage class, so only a request can tell.
             await self._context.retry(partial(buckets.source.require_readable, claim.version))
+        if self._options.dry_run and buckets.exists:
+            await self._context.retry(partial(buckets.transfer.predict, claim.version))
         progress.versions_copied += 1
         progress.bytes_copied += claim.version.size
 
@@ -271,6 +273,7 @@ class KeyImport:
                 "disable its DeleteReplication until the repair is done, and allow s3:GetReplicationConfiguration"
             )
         if not self._options.dry_run:
+            await retry(partial(buckets.transfer.predict, version))
             if not version.is_marker:  # The copy stays if the original cannot be read.
                 await retry(partial(buckets.source.require_readable, version))
             await retry(partial(buckets.destination.delete, copy))

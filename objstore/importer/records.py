@@ -121,8 +121,6 @@ class Source(Protocol):
 
     lists_attributes: bool
     """Whether the last listing showed all tags and locks."""
-    is_locked: bool
-    """False if no version can have a retention."""
 
     def pages(self) -> AsyncIterator[list[Version]]:
         """Yield all versions. The iterator ends without an error only if the listing is complete."""

@@ -45,7 +45,7 @@ class Report:
         self.shows_all = False
         """Whether to print every failure, and not only the first ones."""
         self.show = show
-        self._without_tags: set[str] = set()
+        self._warned: set[tuple[str, str]] = set()
         self._path = path
         self._file: BinaryIO | None = None
         self._shown: set[str] = set()
@@ -68,7 +68,7 @@ class Report:
         self.progress.failed, self.progress.failures, self.warnings = 0, [], 0
         self._shown_before, self._shown = self._shown, set()
         self.differences.clear()
-        self._without_tags.clear()
+        self._warned.clear()
         if self._path is None:
             yield
             return
@@ -113,9 +113,12 @@ class Report:
         self._note("warning", ImportFailure(bucket, _text(key), "", _valid(reason)), self.warnings)
 
     def warn_of_tags(self, bucket: str) -> None:
-        if bucket not in self._without_tags:
-            self._without_tags.add(bucket)
-            self.warn(bucket, b"", "the source denies access to tags, so they are unverified")
+        self.warn_once(bucket, "the source denies access to tags, so they are unverified")
+
+    def warn_once(self, bucket: str, reason: str) -> None:
+        if (bucket, reason) not in self._warned:
+            self._warned.add((bucket, reason))
+            self.warn(bucket, b"", reason)
 
     def add_unverified(self, bucket: str, key: bytes, version_id: str) -> None:
         self.size_only += 1

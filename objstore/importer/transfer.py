@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from objstore.importer.context import Context
+from objstore.importer.default_retention import RetentionGuard
 from objstore.importer.listing import lock_of
 from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
 from objstore.importer.remote import RemoteBucket
@@ -107,6 +108,15 @@ class Transfer:
         self._retry, self._throttle = context.retry, context.throttle
         self._trusts_etags = not context.options.ignore_etags
         self._batcher = MergeBatcher(self._client, self._bucket)
+        self._guard = RetentionGuard(context, destination, self._batcher.merge)
+
+    async def predict(self, version: Version) -> None:
+        """Raise `ItemError` if `copy` would refuse a version because of the default retention. Writes nothing."""
+        if self._destination.is_locked and not version.is_marker:
+            try:
+                await self._guard.require_no_default()
+            except ItemError:
+                await self._headers(version, (await self._source.describe(version))[0])
 
     async def copy(self, claim: Claim, version_id: str) -> Claim:
         """Store a version under an ID, with retries, and return the finished claim."""
@@ -151,6 +161,7 @@ class Transfer:
                 if error.code == "BadDigest" and md5 and _may_be_opaque(version, read):
                     raise _OpaqueEtagError from error
                 raise
+        await self._guard.remove_placeholder(version.key, headers | merge)
         if version.etag and not (digests or md5):
             self._report.add_unverified(self._bucket, version.key, version.source_id)
         return etag, attributes
@@ -165,12 +176,13 @@ class Transfer:
     ) -> str:
         """Store a body that must match the checksums and the MD5 digest, if there are any. Return its ETag."""
         body: Body
+        chunks = self._chunks(content, is_unguarded=_LOCK[0] not in headers)
         if content.size > _BUFFERED_MAX:
-            body = Stream(self._chunks(content), content.size)
+            body = Stream(chunks, content.size)
             if not (checksums or md5):
                 body, checksums = _with_trailer(body)
         else:
-            body = b"".join([chunk async for chunk in self._chunks(content)])
+            body = b"".join([chunk async for chunk in chunks])
             if len(body) <= _BATCHED_BYTES_MAX and version.etag:
                 if md5 and _md5(body).hexdigest() != md5:
                     raise OutboundError(_MISMATCH, retryable=True, status=400, code="BadDigest")
@@ -230,6 +242,8 @@ class Transfer:
             computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
             if sum(sizes) != version.size or (is_required and computed != version.etag):
                 raise ItemError(_MISMATCH)  # noqa: TRY301 - the upload must be aborted
+            if _LOCK[0] not in headers:
+                await self._guard.require_no_default(is_cached=False)
             listed = list(enumerate(etags, 1))
             complete = partial(self._client.complete_upload, *target, upload, listed, merge)
             response = await self._retry(complete)
@@ -239,6 +253,7 @@ class Transfer:
                 self._journal.remove_upload(upload)
             raise
         self._journal.remove_upload(upload)
+        await self._guard.remove_placeholder(version.key, headers | merge)
         if version.etag not in ("", computed):
             self._report.add_unverified(self._bucket, version.key, version.source_id)
         return response.headers["etag"].strip('"'), attributes
@@ -256,7 +271,9 @@ class Transfer:
             )
         return etag, digest.digest() if hashes else bytes.fromhex(etag.strip('"')), content.size
 
-    async def _chunks(self, content: Content, digest: Any = None) -> AsyncIterator[bytes]:
+    async def _chunks(
+        self, content: Content, digest: Any = None, *, is_unguarded: bool = False
+    ) -> AsyncIterator[bytes]:
         size = 0
         async for chunk in content.chunks:
             size += len(chunk)
@@ -265,6 +282,8 @@ class Transfer:
             if digest is not None:
                 digest.update(chunk)
             await self._throttle.take(len(chunk))
+            if is_unguarded and size == content.size:
+                await self._guard.require_no_default(is_cached=size <= _BUFFERED_MAX)
             yield chunk
         if size != content.size:
             raise ItemError(f"the source did not send the {content.size} bytes that it announced")
@@ -295,6 +314,7 @@ class Transfer:
             headers[_SSE] = "AES256"  # The source's master keys do not exist here.
         if read.get("x-amz-storage-class") == "REDUCED_REDUNDANCY":
             headers["x-amz-storage-class"] = "REDUCED_REDUNDANCY"
+        headers |= await self._guard.headers(version.key, headers)
         return headers, Attributes(tags, lock)
 
     def _is_md5(self, headers: Mapping[str, str]) -> bool:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from objstore.importer.default_retention import PLACEHOLDER
 from objstore.importer.listing import lock_of
 from objstore.importer.records import (
     NULL,
@@ -115,7 +116,7 @@ class Comparer:
             "content": is_same,
             "metadata": _metadata(original) == _metadata(copied),
             "tags": tags in (None, copied_tags),
-            "lock": self._protection(lock, now) == self._protection(lock_of(copied), now),
+            "lock": _is_same_lock(lock, lock_of(copied), now),
             "unverified": tags is not None,
         }
         return Comparison(_failed(checks) + listed, Attributes(tags or "", lock))
@@ -168,14 +169,17 @@ class Comparer:
                 raise
             return None
 
-    def _protection(self, lock: str, now: int) -> tuple[str, str]:
-        """Return the retention and the legal hold that count.
 
-        A retention that has ended does not. Nor does the destination's default retention, if the source has no object lock.
-        """
-        retention, _, hold = lock.rpartition("/")
-        is_active = int(retention.partition("/")[2] or 0) * 1000 > now
-        return retention if is_active and self.source.is_locked else "", hold
+def _is_same_lock(original: str, copied: str, now: int) -> bool:
+    """A retention that has ended counts as none, except for the placeholder that an interrupted import left."""
+    if copied.startswith(PLACEHOLDER):
+        return copied == original
+    return _protection(original, now) == _protection(copied, now)
+
+
+def _protection(lock: str, now: int) -> tuple[str, str]:
+    retention, _, hold = lock.rpartition("/")
+    return retention if int(retention.partition("/")[2] or 0) * 1000 > now else "", hold
 
 
 def _metadata(headers: Mapping[str, str]) -> object:

@@ -135,16 +135,6 @@ def test_a_bucket_is_not_its_own_copy(server, bucket, run_import, options):
     assert (outcome.code, "both addresses" in outcome.output) == (2, True), outcome.output
 
 
-def test_parts_go_into_a_bucket_with_default_retention(server, s3, bucket, target, run_import):
-    s3.create_bucket(Bucket=target, ObjectLockEnabledForBucket=True)
-    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
-    lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
-    s3.put_object_lock_configuration(Bucket=target, ObjectLockConfiguration=lock)
-    put_parts(s3, bucket, "parts", [bytes(5 << 20), b"end"])
-    for options in ([], ["--verify"]):
-        assert run_import(f"{server.endpoint_url}/{bucket}", *options).failures == {}
-
-
 def test_an_encrypted_object_with_another_etag_is_unverified(server, s3, bucket, run_import):
     source = f"{server.endpoint_url}/{bucket}"
     put_parts(s3, bucket, "parts", [b"1"], ServerSideEncryption="aws:kms")
