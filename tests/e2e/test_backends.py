@@ -258,7 +258,13 @@ def check_request_metrics(store):
     found = totals(store)
     assert found["objstore_received_bytes_total", "PutObject"] >= 6 * 200_000
     assert found["objstore_drive_up"] == len(store.nodes) * len(store.directories(0))
-    assert "objstore_catalogue_wal_bytes" in found  # It is 0 after an idle checkpoint.
+
+    def wal_bytes_after_write():
+        """An idle checkpoint empties the WAL, so each reading follows a write of its own."""
+        store.client(0).put_object(Bucket="metrics", Key="0", Body=bytes(200_000))
+        return totals(store)["objstore_catalogue_wal_bytes"]
+
+    wait_until(lambda: wal_bytes_after_write() > 0, "a WAL that is not empty")
     for name in ("commit_seconds_count", "drive_free_bytes"):
         assert found[f"objstore_{name}"] > 0, name
     documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
