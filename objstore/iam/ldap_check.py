@@ -11,7 +11,7 @@ import msgspec
 from objstore.config.ldap import server_address
 from objstore.iam.ldap_access import policy_name
 from objstore.iam.ldap_view import LdapView
-from objstore.model.distinguished_names import is_dn
+from objstore.model.distinguished_names import dn_key, is_dn
 from objstore.outbound.errors import OutboundError
 
 if TYPE_CHECKING:
@@ -70,7 +70,11 @@ def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> 
     if not login:
         return
     if is_dn(login):
-        login = queries.login_of(login) or login
+        names = list(queries.logins_of(login)) or [login]
+        finds_it = (
+            one for one in names if [dn_key(e.dn) for e in queries.entries(one)] == [dn_key(login)]
+        )
+        login = next(finds_it, names[0])
     entries = queries.entries(login)
     if not entries:
         raise _failure(f"no entry matches {settings.ldap_user_filter} for {login!r}")
@@ -80,7 +84,9 @@ def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> 
         raise _failure(f"{entries[0].dn} is disabled or expired")
     yield entries[0].dn
     user = queries.describe(entries[0], login)
-    yield "; ".join(user.groups) or "none"
+    yield (
+        "; ".join((*user.groups, *(f"{dn} (Deny only)" for dn in user.deny_only_groups))) or "none"
+    )
     mappings = view.mappings_of(user.dn, user.groups)
     if not mappings:
         raise _failure("neither the user nor a group has a policy; run `objstore-node ldap attach`")

@@ -25,12 +25,21 @@ from objstore.iam.errors import (
     NoLdapPolicy,
     Throttling,
 )
-from objstore.iam.ldap_queries import DirectoryUser, LdapQueries, LdapServers, folded, is_user_name
+from objstore.iam.ldap_filters import folded
+from objstore.iam.ldap_queries import (
+    DirectoryUser,
+    LdapQueries,
+    LdapServers,
+    UnknownGroups,
+    is_user_name,
+)
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_ID_PREFIX
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity
 from objstore.machine import ThreadPool
 from objstore.model.distinguished_names import dn_key, is_dn
+from objstore.model.errors import UpgradeIncomplete
+from objstore.model.features import LDAP_NAMES
 from objstore.model.instant import Clock, Instant
 from objstore.outbound.errors import OutboundError
 
@@ -121,8 +130,7 @@ class LdapUsers:
         def find(queries: LdapQueries) -> DirectoryUser | None:
             if not is_dn(name):
                 return queries.find(name) if is_user_name(name) else None
-            login = queries.login_of(name) if known is None else known.record.login
-            return queries.find(login, name) if login else None
+            return queries.find_dn(name, *([known.record.login] if known else []))
 
         async with self.connection():
             return await self._query(find)
@@ -143,9 +151,14 @@ class LdapUsers:
             )
 
     async def refresh(self) -> None:
-        """Compare every record with the directory. Raises `LdapUnavailable`; a user whose query fails stays unchanged."""
+        """Compare every record with the directory. Raises `LdapUnavailable`.
+
+        A user whose groups are unknown or cannot be stored is deactivated. After any other failure, the user stays unchanged.
+        """
         try:
             await self._refresh()
+        except UnknownGroups as error:
+            raise LdapUnavailable(f"An LDAP user has lost access: {error}") from error
         except OutboundError as error:
             raise LdapUnavailable(f"LDAP users keep their access for now: {error}") from error
 
@@ -156,13 +169,22 @@ class LdapUsers:
             batch = records[start : start + _REFRESH_BATCH]
             results = await self.in_thread(partial(self.servers.run, partial(_find_all, batch)))
             for held, found in zip(batch, results, strict=True):
-                if isinstance(found, OutboundError):
-                    failure = found
-                    continue
                 with suppress(ConcurrentModification):  # a sign-in has stored a newer result
-                    await (self._deactivate(held) if found is None else self._store(held, found))
+                    failure = await self._apply(held, found) or failure
         if failure is not None:
             raise failure
+
+    async def _apply(
+        self, held: LoadedEntity[LdapIdentity], found: DirectoryUser | OutboundError | None
+    ) -> OutboundError | None:
+        if isinstance(found, DirectoryUser):
+            try:
+                await self._store(held, found)
+            except UpgradeIncomplete as error:
+                found = UnknownGroups(f"{found.dn}: {error}")
+        if found is None or isinstance(found, UnknownGroups):
+            await self._deactivate(held)
+        return found if isinstance(found, OutboundError) else None
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[None]:
@@ -219,6 +241,8 @@ class LdapUsers:
     ) -> LdapIdentity:
         """Write the record if it has changed. A new entry under an old DN gets a new ID, and none of the old credentials."""
         old = None if held is None else held.record
+        if found.other_names and not await self._directory.is_available(LDAP_NAMES):
+            found = found._replace(other_names=())
         if old is not None and _is_same_entry(old, found):
             record = _updated(old, found)
         else:
@@ -252,7 +276,7 @@ def _new_identity(found: DirectoryUser, now: Instant) -> LdapIdentity:
     name = dn_key(found.dn)
     digest = hashlib.sha256(f"{found.unique_id or secrets.token_hex()} {name}".encode()).digest()
     identity_id = LDAP_ID_PREFIX + base64.b32encode(digest).decode()[:_ID_LETTERS]
-    return LdapIdentity(name, identity_id, now, *found, generation=secrets.randbits(48))
+    return LdapIdentity(name, identity_id, now, **found._asdict(), generation=secrets.randbits(48))
 
 
 def _is_same_entry(old: LdapIdentity, found: DirectoryUser) -> bool:
@@ -273,10 +297,9 @@ def _find_all(
     results: list[DirectoryUser | OutboundError | None] = []
     for user, _ in batch:
         try:
-            names = dict.fromkeys((user.login, user.username))  # An email address can change.
-            results.append(
-                next(filter(None, (queries.find(name, user.dn) for name in names)), None)
-            )
+            results.append(queries.find_dn(user.dn, user.username, user.login))
+        except UnknownGroups as error:
+            results.append(UnknownGroups(f"{user.dn}: {error}"))
         except OutboundError as error:
             if error.retryable:
                 raise

@@ -10,6 +10,7 @@ from objstore.iam.records import LdapIdentity, LdapMapping, account_id_of, accou
 from objstore.model.distinguished_names import dn_key, is_dn
 from objstore.model.objects import Identity
 from objstore.policy.caller import Caller, ldap_caller
+from objstore.policy.patterns import UncertainValues
 from objstore.policy.statement import Policy
 
 __all__ = [
@@ -104,14 +105,18 @@ class LdapView:
         """Return an active user with its present permissions."""
         caller = self._callers.get(identity_id)
         if caller is None and (user := self.active(identity_id)) is not None:
-            name = LDAP_NAME_PREFIX + user.username
+            name, names = LDAP_NAME_PREFIX + user.username, (user.username, *user.other_names)
+            granting = [text for _, text in self._texts(user.dn, user.groups)]
+            denying = [text for _, text in self.policies(user) if text not in granting]
             caller = self._callers[identity_id] = ldap_caller(
                 Identity(name, "", LDAP_ACCOUNT, account_id_of(LDAP_ACCOUNT)),
                 user_id=identity_id,
-                username=user.username,
+                username=UncertainValues(
+                    [user.username], [*names, *map(str.lower, names), user.dn]
+                ),
                 dn=user.dn,
-                groups=user.groups,
-                policies=tuple(self._compile(text) for _, text in self.policies(user)),
+                groups=UncertainValues(user.groups, user.deny_only_groups),
+                policies=tuple(map(self._compile, granting)) + tuple(map(self._denials, denying)),
             )
         return caller
 
@@ -123,7 +128,13 @@ class LdapView:
 
     def policies(self, user: LdapIdentity) -> Iterator[tuple[str, str]]:
         """Yield the name and text of each policy of a user. The name says to which DN it is attached."""
-        for mapping in self.mappings_of(user.dn, user.groups):
+        return self._texts(user.dn, user.groups + user.deny_only_groups)
+
+    def _denials(self, text: str) -> Policy:
+        return Policy(tuple(one for one in self._compile(text).statements if not one.is_allow))
+
+    def _texts(self, dn: str, groups: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+        for mapping in self.mappings_of(dn, groups):
             for arn in mapping.attached:
                 if (text := self._policy_text(arn)) is not None:
                     yield f"{arn} of the LDAP {mapping.kind} {mapping.dn}", text

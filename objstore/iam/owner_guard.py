@@ -67,7 +67,9 @@ async def _changes_permissions(
     entities = filter(None, map(directory.entity_with, ids))
     policies = {arn for entity in entities for arn in (*entity.attached, entity.boundary)}
     if (ldap_user := directory.ldap.of_caller(call.caller)) is not None:
-        mappings = directory.ldap.mappings_of(ldap_user.dn, ldap_user.groups)
+        mappings = directory.ldap.mappings_of(
+            ldap_user.dn, ldap_user.groups + ldap_user.deny_only_groups
+        )
         policies |= {arn for mapping in mappings for arn in mapping.attached}
     anchors = () if call.caller.temporary is None else call.caller.temporary.anchors
     policies |= {anchor.split(" ", 2)[2] for anchor in anchors if anchor.startswith("policy ")}

@@ -33,6 +33,7 @@ from objstore.iam.records import (
     account_named,
     item_key,
 )
+from objstore.model.features import Feature
 from objstore.model.names import CanonicalId
 from objstore.model.versioned import RecordCodec
 
@@ -151,6 +152,10 @@ class RecordStore:
         if written is None:
             raise _changed(record.name)
         self._view.learn(Change(key, value, written))
+
+    async def is_available(self, feature: Feature) -> bool:
+        """Return whether records can use an optional feature without ending the possibility of a downgrade."""
+        return await FeatureGate(self._control).is_available(feature)
 
     async def update(
         self, account: CanonicalId, kind: Kind, held: LoadedEntity[Thing], **changes: object

@@ -218,7 +218,7 @@ class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):
     dn: str
     username: str
     login: str
-    """The name with which the user filter finds the entry. It differs from `username` if the filter has alternatives."""
+    """The name with which the user filter finds the entry. It is `username` if the entry has an account name."""
     unique_id: str
     """The entry's `objectGUID`, `entryUUID` or `nsUniqueId` in hex; empty if the lookup account can read none."""
     groups: tuple[str, ...]
@@ -227,6 +227,10 @@ class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):
     """Sessions are anchored to this count, so they do not return with a user who is enabled again."""
     departures: int = 0
     """How often the user has left a group. The sessions of roles that it assumes are anchored to this count."""
+    deny_only_groups: tuple[str, ...] = ()
+    """The groups that list only a name that may be another person's. They can deny access, but never grant it."""
+    other_names: tuple[str, ...] = ()
+    """The entry's sign-in names besides `username`. In policies, they too can only deny."""
 
 
 class LdapMapping(msgspec.Struct, frozen=True, array_like=True):

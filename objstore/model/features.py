@@ -26,6 +26,7 @@ __all__ = [
     "FROZEN_CLASSES",
     "INVENTORY",
     "INVENTORY_MAPS",
+    "LDAP_NAMES",
     "LIFECYCLE",
     "LINKED_DATA",
     "OBJECT_LOCK",
@@ -129,6 +130,12 @@ TWO_LOSSES: Final = Feature("a tolerance of two losses", 3, ("_RingRecord.tolera
 ETCD_ZONES: Final = Feature("etcd members by zone", 3, ())
 """Older releases would add the members again that were removed for the sake of zones."""
 
+LDAP_NAMES: Final = Feature(
+    "LDAP users with several names",
+    4,
+    ("LdapIdentity.deny_only_groups", "LdapIdentity.other_names"),
+)
+
 LINKED_DATA: Final = Feature("renames and linked copies", 3, ("CopyVersion", "RenameKey"))
 """Also data IDs with an origin, and the RPC `drive.link`."""
 
@@ -177,6 +184,7 @@ FEATURES: Final = (
     SNAPSHOTS,
     LINKED_DATA,
     Feature("LDAP users", 3, ("LdapIdentity", "LdapMapping")),
+    LDAP_NAMES,
     TWO_LOSSES,
     ETCD_ZONES,
     TARGET_GRANTS,

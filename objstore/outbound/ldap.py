@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,14 +13,19 @@ from typing import Any, Final, NamedTuple
 from objstore.lazy_imports import load
 from objstore.outbound.errors import OutboundError
 
-__all__ = ["LdapConnection", "LdapEntry", "escape_filter_value", "is_filter"]
+__all__ = ["LIMIT_EXCEEDED", "LdapConnection", "LdapEntry", "escape_filter_value", "is_filter"]
 
 TIMEOUT_S: Final = 5
 """For connecting, and for each read from the server."""
 _SEARCH_TIMEOUT_S: Final = 30
 """Active Directory can take many seconds to resolve nested groups."""
 _LDAPS_PORTS: Final = (636, 3269)
+LIMIT_EXCEEDED: Final = "LimitExceeded"
+"""The `code` of an `OutboundError` for the server's time, size and administrative limits."""
+_LIMITS: Final = (3, 4, 11)
 _SIZE_LIMIT_EXCEEDED: Final = 4
+_OTHER_DOMAIN: Final = re.compile(r"[^/]*//[^/]*/(?:cn=configuration,)?dc=", re.IGNORECASE)
+"""A referral to another domain or partition. Active Directory adds some to every search from the root of a domain."""
 _NO_SUCH_OBJECT: Final = 32
 _REJECTIONS: Final = frozenset({19, 32, 48, 49, 50, 53})
 """The result codes with which servers reject a wrong password, or a locked or disabled account."""
@@ -113,17 +119,28 @@ class LdapConnection:
             raise self._failure("the bind")
         return is_bound
 
-    def search(self, base: str, query: str, attributes: Sequence[str] = ()) -> list[LdapEntry]:
-        """Return all matching entries below a base. A missing base and an incomplete result are errors."""
+    def search(
+        self, base: str, query: str, attributes: Sequence[str] = (), *, is_whole: bool = False
+    ) -> list[LdapEntry]:
+        """Return all matching entries below a base. A missing base and a truncated result are errors.
+
+        With `is_whole`, so is a referral to a part of the same domain.
+        """
         entries = self._search(base, query, _ldap3().SUBTREE, attributes)
         if entries is None:
             cause = f"{self.server} has no entry {base}, or the lookup account may not read it"
             raise OutboundError(cause, retryable=True)
+        for url in (url for one in self._connection.response for url in one.get("uri") or ()):
+            if is_whole and not _OTHER_DOMAIN.match(url):
+                cause = f"{self.server} refers a part of {base} to {url[:200]!a}; choose base DNs without referrals"
+                raise OutboundError(cause, retryable=False)
         return entries
 
-    def read(self, dn: str, attributes: Sequence[str] = ()) -> LdapEntry | None:
-        """Return the entry with a DN, or None."""
-        entries = self._search(dn, "(objectClass=*)", _ldap3().BASE, attributes)
+    def read(
+        self, dn: str, attributes: Sequence[str] = (), query: str = "(objectClass=*)"
+    ) -> LdapEntry | None:
+        """Return the entry with a DN if it matches the filter, or None."""
+        entries = self._search(dn, query, _ldap3().BASE, attributes)
         return entries[0] if entries else None
 
     def _search(
@@ -149,7 +166,8 @@ class LdapConnection:
         cause = f"{self.server} rejected {operation}: {result['description']}{detail}"
         if result["result"] == _SIZE_LIMIT_EXCEEDED:
             cause += "; narrow the filter, or raise the server's size limit for the lookup account"
-        return OutboundError(cause, retryable=result["result"] in _TEMPORARY)
+        code = LIMIT_EXCEEDED if result["result"] in _LIMITS else ""
+        return OutboundError(cause, retryable=result["result"] in _TEMPORARY, code=code)
 
     def _wrap(self, connection: Any, **_: object) -> None:
         try:

@@ -215,14 +215,14 @@ def ldap_caller(
     identity: Identity,
     *,
     user_id: str,
-    username: str,
+    username: tuple[str, ...],
     dn: str,
     groups: tuple[str, ...],
     policies: tuple[Policy, ...],
 ) -> Caller:
-    """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`."""
+    """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`. `username` has one value."""
     account = identity.account_id
-    arn = f"arn:aws:iam::{account}:ldap-user/{username}"
+    arn = f"arn:aws:iam::{account}:ldap-user/{username[0]}"
     principal = Principal(
         account=identity.canonical_id,
         names={
@@ -232,10 +232,8 @@ def ldap_caller(
             arn: Reach.PARENT,
         },
     )
-    names = {"aws:username": username, "ldap:user": dn, "ldap:username": username}
-    facts = _facts("AssumedRole", arn, account, user_id, names)
-    if groups:
-        facts["ldap:groups"] = groups
+    facts = _facts("AssumedRole", arn, account, user_id, {"ldap:user": dn})
+    facts |= {"aws:username": username, "ldap:username": username, "ldap:groups": groups}
     return Caller(identity=identity, principal=principal, facts=facts, policies=policies)
 
 

@@ -17,10 +17,11 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
+from objstore.model.errors import AccessDenied
 from objstore.model.key_ids import key_arn, key_name
-from objstore.policy.patterns import Lookup, Patterns, split_arn
+from objstore.policy.patterns import Lookup, Patterns, UncertainValues, split_arn
 
-__all__ = ["Condition", "UnknownOperator", "compile_condition"]
+__all__ = ["Condition", "UnknownClaim", "UnknownOperator", "compile_condition"]
 
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
 """A function that returns whether one value from the request matches any of the values that a policy condition lists."""
@@ -37,6 +38,14 @@ _NUMBER: Final = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?", re.ASCII)
 _OPERATOR: Final = re.compile(r"(?:(forallvalues|foranyvalue):)?([a-z]+?)(ifexists)?")
 _BOOLEANS: Final = ("true", "false")
 _KMS_KEY_ID: Final = "s3:x-amz-server-side-encryption-aws-kms-key-id"
+_UNCERTAIN_KEYS: Final = ("aws:username", "ldap:username", "ldap:groups")
+
+
+class UnknownClaim(AccessDenied):
+    """Raised when a condition depends on `UncertainValues`, or on an OIDC claim that was ambiguous or too large to store.
+
+    Such a value is not treated as absent, because that could bypass a Deny. The statement applies only if it is a Deny.
+    """
 
 
 class UnknownOperator(ValueError):
@@ -65,7 +74,7 @@ def compile_condition(
     if base == "null":
         if set_operator or if_exists:
             raise UnknownOperator(name)
-        return Condition(key.lower(), _presence(values))
+        return Condition(key.lower(), _only_if_certain(key, _presence(values)))
     is_negated = base not in _FACTORIES
     factory = _FACTORIES.get(_POSITIVE.get(base, "") if is_negated else base)
     if factory is None:
@@ -74,7 +83,21 @@ def compile_condition(
     if key.lower() == _KMS_KEY_ID:
         matches = _any_key_id(matches, values)
     test = _test(set_operator, matches, is_negated=is_negated, is_optional=if_exists is not None)
-    return Condition(key.lower(), test, tuple(values))
+    return Condition(key.lower(), _only_if_certain(key, test), tuple(values))
+
+
+def _only_if_certain(key: str, test: _Test) -> _Test:
+    """Make a test raise `UnknownClaim` if one of the possible values would change its result."""
+
+    def certain(found: tuple[str, ...] | None, lookup: Lookup) -> bool:
+        holds = test(found, lookup)
+        if isinstance(found, UncertainValues) and any(
+            test((*found, value), lookup) != holds for value in found.possible
+        ):
+            raise UnknownClaim(f"The result depends on an uncertain value of {key}.")
+        return holds
+
+    return certain if key.lower() in _UNCERTAIN_KEYS else test
 
 
 def _presence(values: Sequence[str]) -> _Test:

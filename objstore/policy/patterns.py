@@ -10,10 +10,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
-from typing import Final, NamedTuple, TypeAlias
+from functools import lru_cache, partial
+from typing import Final, NamedTuple, Self, TypeAlias
 
-__all__ = ["Lookup", "Patterns", "example_of", "no_values", "split_arn", "variables_in"]
+__all__ = [
+    "Lookup",
+    "Patterns",
+    "UncertainValues",
+    "example_of",
+    "no_values",
+    "split_arn",
+    "variables_in",
+]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
 """A function that returns a request's values for a condition key (in lower case), or None if the request has none."""
@@ -21,6 +29,17 @@ Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
 
 def no_values(_key: str) -> None:
     """A condition key lookup that always returns None, for matching patterns without a request."""
+
+
+class UncertainValues(tuple[str, ...]):  # noqa: SLOT001 - a tuple cannot have slots
+    """The values of a condition key, together with others that the caller may or may not have."""
+
+    possible: frozenset[str]
+
+    def __new__(cls, certain: Sequence[str], possible: Sequence[str] = ()) -> Self:
+        values = super().__new__(cls, certain)
+        values.possible = frozenset(possible).difference(certain)
+        return values
 
 
 class _Any:
@@ -99,6 +118,10 @@ class Patterns:
                 return True
         return False
 
+    def may_match(self, text: str, lookup: Lookup) -> bool:
+        """Return whether a pattern matches if one of its variables takes a possible value of `UncertainValues`."""
+        return bool(self._templates) and any(one.may_match(text, lookup) for one in self._templates)
+
     @property
     def literals(self) -> frozenset[str]:
         """The patterns that contain neither wildcards nor variables, and so match only one exact string."""
@@ -164,6 +187,17 @@ class _Template:
             return _glob(tuple(resolved)).matches(text)
         start = "".join(resolved)  # type: ignore[arg-type]  # only strings are left
         return text.startswith(start) if self._is_open else text == start
+
+    def may_match(self, text: str, lookup: Lookup) -> bool:
+        def assuming(name: str, value: str, key: str) -> tuple[str, ...] | None:
+            return (value,) if key == name else lookup(key)
+
+        return any(
+            self.matches(text, partial(assuming, token.name, value))
+            for token in self._tokens
+            if type(token) is _Variable and isinstance(found := lookup(token.name), UncertainValues)
+            for value in found.possible
+        )
 
 
 class _Piece:

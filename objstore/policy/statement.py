@@ -9,8 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from objstore.model.errors import AccessDenied
-from objstore.policy.conditions import Condition
+from objstore.policy.conditions import Condition, UnknownClaim
 from objstore.policy.patterns import Lookup, Patterns, no_values
 
 __all__ = [
@@ -28,13 +27,6 @@ EVERYONE: Final = "*"
 
 _ACTIONS_MAX: Final = 256
 """The maximum number of actions for which a policy caches the matching statements, so that bogus actions cannot fill memory."""
-
-
-class UnknownClaim(AccessDenied):
-    """Raised when a policy tests an OIDC claim that was ambiguous in the token or too large to store in the session.
-
-    Such a claim is not treated as absent, because that could bypass a Deny.
-    """
 
 
 class Reach(IntEnum):
@@ -133,7 +125,11 @@ class Statement(Struct, frozen=True, kw_only=True):
         if not reach:
             return reach
         try:
-            if self.resources.matches(request.resource, lookup) == self.excludes_resources:
+            if self.resources.matches(request.resource, lookup) == self.excludes_resources and (
+                self.is_allow
+                or self.excludes_resources
+                or not self.resources.may_match(request.resource, lookup)
+            ):
                 return _NOT
             for condition in self.conditions:
                 if not condition.holds(lookup):

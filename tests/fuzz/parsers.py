@@ -34,6 +34,7 @@ from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
+from objstore.iam import ldap_filters
 from objstore.iam.errors import ValidationError
 from objstore.iceberg import documents as iceberg_documents
 from objstore.iceberg import names as iceberg_names
@@ -702,6 +703,17 @@ def fuzz_distinguished_name(data: bytes) -> None:
     assert readable_dn(normal).isprintable()
     assert normalized_dn(readable_dn(normal)) == normal
     assert dn_key(normal) == key == key.lower()
+
+
+def fuzz_ldap_filter(data: bytes) -> None:
+    """An LDAP filter, and an attribute value on the next line: no value changes the structure of the filled filter."""
+    template, _, value = _text(data).partition("\n")
+    for term in ldap_filters.name_terms(template[:200]):
+        assert term.text in template
+        assert all(term.names([value[:30]]))
+    for text in (template, ldap_filters.ignoring_case(template)):
+        query = ldap_filters.filled(text, value, value)
+        assert [query.count(one) for one in "()*"] == [text.count(one) for one in "()*"]
 
 
 def fuzz_backup_catalog(data: bytes) -> None:

@@ -14,6 +14,7 @@ from structlog.testing import capture_logs
 from objstore.api.minio import app
 from objstore.config.sources import load_settings
 from objstore.iam.errors import LdapUnavailable
+from objstore.outbound.errors import OutboundError
 from objstore.server.node import open_node
 from objstore.testing.ports import free_port
 from objstore.testing.raw_client import RawCall
@@ -236,6 +237,18 @@ def test_the_port_of_a_global_catalog_causes_a_warning(story, slapd, monkeypatch
         assert all(limit in warning for limit in ("accountExpires", "domain local groups"))
 
     story(play, ldap_servers=slapd.address, ldap_tls="starttls")
+
+
+def test_a_global_catalog_is_recognized_in_every_form_of_address(story, monkeypatch):
+    def unreachable(_):
+        raise OutboundError("unreachable", retryable=True)
+
+    async def play(root):
+        assert [bool(step["warning"]) for step in await root.steps()] == [True] * 4 + [False] * 2
+
+    monkeypatch.setattr("objstore.outbound.ldap.LdapConnection.open", unreachable)
+    servers = "LocalHost:3268,127.0.0.1:3269,[::1]:3269,localhost:03268,localhost,[::1]:32690"
+    story(play, ldap_servers=servers)
 
 
 def test_each_step_is_named_and_servers_fail_over(story, slapd):

@@ -16,11 +16,12 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.waiting import wait_until
 from tests.needs import program, require
 
-__all__ = ["GROUPS", "PEOPLE", "Slapd", "group_dn", "password_of", "user_dn"]
+__all__ = ["GROUPS", "PEOPLE", "SIZE_LIMIT", "Slapd", "group_dn", "password_of", "user_dn"]
 
 SUFFIX: Final = "dc=example,dc=com"
 PEOPLE: Final = f"ou=People,{SUFFIX}"
 GROUPS: Final = f"ou=groups,{SUFFIX}"
+SIZE_LIMIT: Final = 20
 _ADMIN: Final = f"cn=admin,{SUFFIX}"
 _LOOKUP: Final = f"cn=lookup,{SUFFIX}"
 _USERS: Final = ("alice", "bob", "carol", "dave", "erin", "jürgen", "twin")
@@ -33,6 +34,7 @@ _CONFIGURATION: Final = """
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
+include /etc/ldap/schema/nis.schema
 modulepath /usr/lib/ldap
 moduleload back_mdb
 moduleload ppolicy
@@ -40,6 +42,7 @@ TLSCertificateFile {tls.cert}
 TLSCertificateKeyFile {tls.key}
 # Like Active Directory, report success for a bind with a DN and no password.
 allow bind_anon_dn
+sizelimit {size_limit}
 database mdb
 dbnosync
 suffix "{suffix}"
@@ -47,6 +50,7 @@ rootdn "{admin}"
 rootpw admin
 directory {directory}
 access to attrs=userPassword by anonymous auth by * none
+access to attrs=employeeNumber by dn.exact="{lookup}" search by * none
 access to * by dn.exact="{lookup}" read by * none
 """
 
@@ -90,7 +94,10 @@ def _ldif() -> Iterable[str]:
 
 
 class Slapd:
-    """Serves LDAP with StartTLS at `address`, and LDAPS at `tls_address`. `twin` names two entries."""
+    """Serves LDAP with StartTLS at `address`, and LDAPS at `tls_address`. `twin` names two entries.
+
+    The lookup account can search by `employeeNumber`, but cannot read it.
+    """
 
     def __init__(self, directory: Path) -> None:
         require("slapd")
@@ -98,7 +105,7 @@ class Slapd:
         self.address, self.tls_address = (f"127.0.0.1:{port}" for port in self._ports)
         self.tls = make_certificates(directory)
         self._file = directory / "slapd.conf"
-        names = {"suffix": SUFFIX, "admin": _ADMIN, "lookup": _LOOKUP}
+        names = {"suffix": SUFFIX, "admin": _ADMIN, "lookup": _LOOKUP, "size_limit": SIZE_LIMIT}
         self._file.write_text(_CONFIGURATION.format(tls=self.tls, directory=directory, **names))
         command = [program("slapadd"), "-q", "-f", str(self._file)]
         subprocess.run(command, input="".join(_ldif()), text=True, check=True)
@@ -148,7 +155,13 @@ class Slapd:
         return {f"MINIO_IDENTITY_LDAP_{key}": settings[name] for key, name in names.items()}
 
     def add_user(self, name: str) -> None:
-        self._change("add", user_dn(name), None, _person(name))
+        self.add(user_dn(name), **_person(name))
+
+    def add(self, dn: str, **attributes: object) -> None:
+        self._change("add", dn, None, attributes)
+
+    def add_posix_group(self, name: str, *members: str) -> None:
+        self.add(group_dn(name), objectClass="posixGroup", gidNumber=1, memberUid=members)
 
     def delete(self, dn: str) -> None:
         self._change("delete", dn)
