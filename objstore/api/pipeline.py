@@ -53,7 +53,7 @@ from objstore.policy.caller import Caller
 from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
 from objstore.s3.copy_source import SNAPSHOT_VERSION
-from objstore.s3.minio_dialect import dialect_rows
+from objstore.s3.minio_dialect import Dialect
 from objstore.s3.minio_extensions import refuse_headers
 from objstore.s3.misdirected import (
     buckets_in_doubt,
@@ -147,7 +147,7 @@ class Pipeline:
         self._default_cors = edge.default_cors
         self._ignores_canned_acls = edge.ignores_canned_acls
         self._lists_accessible_buckets = edge.lists_accessible_buckets
-        self._dialect = dialect_rows(is_enabled=edge.has_minio_dialect)
+        self._dialect = Dialect(is_enabled=edge.has_minio_dialect)
         self._input = InputReader(hash_pool, allows_sse_c_over_http=edge.allows_sse_c_over_http)
         self.responder = Responder(edge, host_id)
         self.host_id = self.responder.host_id
@@ -359,7 +359,9 @@ class Pipeline:
         except InvalidArgument:
             refuse_headers(request)  # MinIO's replication adds a version ID to its uploads.
             raise
-        exchange.operation = operation = self._dialect.get(operation.name, operation)
+        exchange.request, exchange.operation = request, operation = self._dialect.apply(
+            request, operation
+        )
         if (
             not SNAPSHOT_HEADERS.isdisjoint(request.headers)
             or SNAPSHOT_VERSION in request.query.first

@@ -49,6 +49,7 @@ EVENT_NAMES: Final = {
 """S3 has no event for a legal hold, so that name is this store's own."""
 
 _NEVER_SENT: Final = {
+    "LifecycleDelMarkerExpiration": "Delete",
     "ObjectAccessed": "Get Head Attributes GetRetention GetLegalHold",
     "ObjectAnnotation": "Put Delete",
     "ObjectRemoved": "NoOP",

@@ -6,7 +6,7 @@ A difference applies with the setting `minio_dialect`, which `server` turns on. 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -15,32 +15,35 @@ from msgspec.structs import replace
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.errors import NotImplementedByStore
 from objstore.model.lifecycle_actions import CLASS_ORDER
+from objstore.s3.dates import parse_http_date
 from objstore.s3.operation import Decoder, Encoder, Operation
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.outputs import CompleteMultipartUploadOutput, CopyObjectOutput
 from objstore.s3.reply import Reply
-from objstore.s3.request import S3Request
+from objstore.s3.request import Headers, S3Request
 from objstore.s3.xml import Element
 
-__all__ = ["DIFFERENCES", "Difference", "dialect_rows"]
+__all__ = ["DIFFERENCES", "Dialect", "Difference"]
 
+_SOURCE: Final = "x-amz-copy-source"
+_SOURCE_DATES: Final = (f"{_SOURCE}-if-modified-since", f"{_SOURCE}-if-unmodified-since")
 _OLD_JAVA: Final = re.compile(r"minio-java/(?:[0-7]|8\.[0-5])\.")
 _GRANTEE: Final = re.compile(rb'<Grantee [^>]*xsi:type="(\w+)">')
 
 
 class Difference(NamedTuple):
-    """One operation in MinIO's form. The functions take the operation's own decoder or encoder first."""
+    """One behavior of MinIO. `decode` and `encode` take the operation's own decoder or encoder first."""
 
-    operation: str
+    operations: tuple[str, ...]
     aws: str
     minio: str
     reason: str
     encode: Callable[[Encoder, Any, S3Request], Reply] | None = None
     decode: Callable[[Decoder, S3Request, Any], Any] | None = None
-    user_agent: str = ""
-    """Clients whose User-Agent contains this get MinIO's response even without the setting."""
-    is_for_all: bool = True
-    """False if other clients keep AWS's response even with the setting."""
+    headers: Callable[[Headers], Headers] | None = None
+    """Rewrites the request's headers."""
+    client: str = ""
+    """With the setting, it applies if the User-Agent contains this."""
+    client_without_setting: str | None = None
 
 
 def _user_agent(request: S3Request) -> str:
@@ -85,6 +88,24 @@ def _lower_case_filter_names(encode: Encoder, output: object, request: S3Request
     return replace(reply, body=body.replace(b"<Name>Suffix<", b"<Name>suffix<"))
 
 
+def _prefix_in_empty_filter(encode: Encoder, output: object, request: S3Request) -> Reply:
+    reply = encode(output, request)
+    body = reply.body.replace(b"<Filter></Filter>", b"<Filter><Prefix></Prefix></Filter>")
+    return replace(reply, body=body)
+
+
+def _without_malformed_dates(headers: Headers) -> Headers:
+    return {
+        name: value
+        for name, value in headers.items()
+        if name not in _SOURCE_DATES or parse_http_date(value) is not None
+    }
+
+
+def _literal_plus(headers: Headers) -> Headers:
+    return {**headers, _SOURCE: headers.get(_SOURCE, "").replace("+", "%2B")}
+
+
 def _blank_keep_alive(encode: Encoder, output: object, request: S3Request) -> Reply:
     reply = encode(output, request)
     return reply if "ping" in request.query else replace(reply, body=b" ")
@@ -110,101 +131,128 @@ def _lifecycle(decode: Decoder, request: S3Request, root: Element) -> Any:
 
 DIFFERENCES: Final = (
     Difference(
-        "CompleteMultipartUpload",
+        ("CompleteMultipartUpload",),
         "returns a CRC64NVME checksum that the client did not ask for",
         "returns a checksum only if the upload asked for one, and never to minio-java before 8.6",
         "minio-java 8.5 cannot parse the result, and reports a null ETag",
         encode=_only_requested_checksum,
     ),
     Difference(
-        "CopyObject",
+        ("CopyObject",),
         "the ETag is in the body",
         "it is also in the header `ETag`",
         "minio-js reports an empty ETag",
         encode=_etag_header,
     ),
-    *(
-        Difference(
-            operation,
-            "the type of a grantee is an attribute",
-            "it is also in the element `Type`",
-            "minio-java from 8.6 cannot parse the ACL",
-            encode=_grantee_types,
-        )
-        for operation in ("GetBucketAcl", "GetObjectAcl")
+    Difference(
+        ("CopyObject", "UploadPartCopy"),
+        "a condition with a malformed date gets 400",
+        "it is ignored",
+        "minio-js can send `Invalid Date`",
+        headers=_without_malformed_dates,
     ),
     Difference(
-        "GetBucketEncryption",
+        ("CopyObject", "UploadPartCopy"),
+        "`+` in the source key is a space",
+        "it is a plus sign",
+        "minio-js does not encode it",
+        headers=_literal_plus,
+        client="minio-js",
+    ),
+    Difference(
+        ("GetBucketAcl", "GetObjectAcl"),
+        "the type of a grantee is an attribute",
+        "it is also in the element `Type`",
+        "minio-java from 8.6 cannot parse the ACL",
+        encode=_grantee_types,
+    ),
+    Difference(
+        ("GetBucketReplication",),
+        "a `Filter` can be empty",
+        "it then has an empty `Prefix`",
+        "minio-java cannot parse the configuration",
+        encode=_prefix_in_empty_filter,
+    ),
+    Difference(
+        ("GetBucketLifecycleConfiguration",),
+        "a `Filter` can be empty",
+        "it then has an empty `Prefix`",
+        "minio-java cannot parse the configuration",
+        encode=_prefix_in_empty_filter,
+        client="minio-java",
+    ),
+    Difference(
+        ("GetBucketEncryption",),
         "always has `BucketKeyEnabled`",
         "has it only if it is true. minio-java gets nothing but the default algorithm and key",
         "minio-java 8 cannot parse the configuration",
         encode=_only_default_encryption,
     ),
     Difference(
-        "PutBucketTagging",
+        ("PutBucketTagging",),
         "status 204",
         "status 200",
         "minio-js reports an error",
         encode=_status_200,
     ),
     Difference(
-        "DeleteBucketReplication",
+        ("DeleteBucketReplication",),
         "status 204",
         "status 200",
         "minio-go reports an error",
         encode=_status_200,
-        user_agent="minio-go",
+        client_without_setting="minio-go",
     ),
     Difference(
-        "GetBucketNotificationConfiguration",
+        ("GetBucketNotificationConfiguration",),
         "filter rules are named `Prefix` and `Suffix`",
         "they are named `prefix` and `suffix`",
         "`mc event rm` does not find the rule",
         encode=_lower_case_filter_names,
-        user_agent="minio",
-        is_for_all=False,
+        client="minio",
+        client_without_setting="minio",
     ),
     Difference(
-        "ListenBucketNotification",
+        ("ListenBucketNotification",),
         "a line without records keeps the connection alive",
         "a space does, unless the request has `ping`",
         "minio-java delivers the line as a notification without events",
         encode=_blank_keep_alive,
-        user_agent="minio-java",
+        client_without_setting="minio-java",
     ),
     Difference(
-        "PutBucketLifecycleConfiguration",
+        ("PutBucketLifecycleConfiguration",),
         "MalformedXML for a rule without `Filter`, and for an unknown storage class",
         "such a rule selects all objects, and such a class gets NotImplemented as a remote tier",
-        "the SDKs omit an empty filter, and name a tier as a storage class",
+        "MinIO needs no filter, and its clients name a tier as a storage class",
         decode=_lifecycle,
     ),
 )
 
 
-def dialect_rows(*, is_enabled: bool) -> Mapping[str, Operation]:
-    """Return the rows that replace those of the operations table, by name."""
-    rows: dict[str, Operation] = {}
-    for difference in DIFFERENCES:
-        row = rows.get(difference.operation, OPERATIONS_BY_NAME[difference.operation])
-        if is_enabled and difference.is_for_all:
-            rows[row.name] = _adapted(row, difference)
-        elif difference.user_agent:
-            encode = partial(_by_client, difference.user_agent, _adapted(row, difference), row)
-            rows[row.name] = replace(row, encode=encode)
-    return rows
+class Dialect:
+    """Applies the differences to requests."""
 
+    def __init__(self, *, is_enabled: bool) -> None:
+        self._is_enabled = is_enabled
+        self._by_operation: dict[str, list[Difference]] = {}
+        for difference in DIFFERENCES:
+            for name in difference.operations:
+                self._by_operation.setdefault(name, []).append(difference)
 
-def _adapted(row: Operation, difference: Difference) -> Operation:
-    if difference.encode is not None and row.encode is not None:
-        row = replace(row, encode=partial(difference.encode, row.encode))
-    if difference.decode is not None and row.decode is not None:
-        row = replace(row, decode=partial(difference.decode, row.decode))
-    return row
+    def apply(self, request: S3Request, row: Operation) -> tuple[S3Request, Operation]:
+        """Return the request and the row that the later steps use, including authorization."""
+        for one in self._by_operation.get(row.name, ()):
+            if not self._applies(one, request):
+                continue
+            if one.headers is not None:
+                request = replace(request, headers=one.headers(request.headers))
+            if one.decode is not None and row.decode is not None:
+                row = replace(row, decode=partial(one.decode, row.decode))
+            if one.encode is not None and row.encode is not None:
+                row = replace(row, encode=partial(one.encode, row.encode))
+        return request, row
 
-
-def _by_client(
-    user_agent: str, minio: Operation, aws: Operation, output: object, request: S3Request
-) -> Reply:
-    row = minio if user_agent in _user_agent(request) else aws
-    return row.encode(output, request)  # type: ignore[misc]  # every adapted row has an encoder
+    def _applies(self, difference: Difference, request: S3Request) -> bool:
+        client = difference.client if self._is_enabled else difference.client_without_setting
+        return client is not None and client in _user_agent(request)

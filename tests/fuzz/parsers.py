@@ -104,7 +104,7 @@ from objstore.s3.form_policy import parse_policy
 from objstore.s3.hosts import HostNames
 from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import decode_batch
-from objstore.s3.minio_dialect import dialect_rows
+from objstore.s3.minio_dialect import Dialect
 from objstore.s3.minio_extensions import refuse_headers
 from objstore.s3.operation import BodyKind
 from objstore.s3.operations import OPERATIONS_BY_NAME
@@ -263,11 +263,12 @@ def fuzz_document(data: bytes) -> None:
             document = xml.decode(body, bytes_max=operation.body_bytes_max) if body else None
             with _refusals_are_answers():
                 operation.decode(request, document)
-            if document is not None and (minio := _DIALECT.get(operation.name)) and minio.decode:
+            request, minio = _DIALECT.apply(request, operation)
+            if document is not None and minio.decode is not None:
                 minio.decode(request, document)
 
 
-_DIALECT: Final = dialect_rows(is_enabled=True)
+_DIALECT: Final = Dialect(is_enabled=True)
 _KINDS: Final = (None, *ChecksumAlgorithm)
 
 

@@ -145,7 +145,7 @@ def test_groups(story):
                 ["bob"],
                 "readonly",
             )
-        removal = {"group": "team", "isRemove": True}
+        removal = {"group": "team", "isRemove": True, "groupStatus": None}  # as minio-java sends it
         assert await root("update-group-members", removal) == "XMinioAdminGroupNotEmpty"
         for _ in range(2):
             assert await root("update-group-members", {**removal, "members": ["bob"]}) is None

@@ -105,6 +105,10 @@ def test_server_adds_and_omits_what_the_strict_parsers_need(in_both_modes):
 
         java = [("user-agent", "MinIO (Linux; amd64) minio-java/8.5.17")]
         assert ("ChecksumType" in (await completions(web, "CRC32", java))[0]) != is_server
+        await configure(web, "lifecycle", lifecycle(f"<Filter/>{EXPIRATION}"))
+        for headers in ([], java):
+            answer = await web.ask("GET", "/box", [("lifecycle", "")], headers)
+            assert (b"<Prefix>" in answer.body) == (is_server and bool(headers))
         default = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>"
         for value in ("false", "true"):
             rule = f"<Rule>{default}<BucketKeyEnabled>{value}</BucketKeyEnabled></Rule>"
@@ -115,6 +119,30 @@ def test_server_adds_and_omits_what_the_strict_parsers_need(in_both_modes):
                 is_hidden = is_server and (headers or value == "false")
                 assert answer.element("SSEAlgorithm") == "AES256"
                 assert answer.element("BucketKeyEnabled") == ("" if is_hidden else value)
+
+    in_both_modes(story)
+
+
+def test_server_reads_copies_as_minio_js_sends_them(in_both_modes):
+    async def story(web, is_server):
+        await web.ask("PUT", "/box/a%2Bb", body=b"plus")
+        await web.ask("PUT", "/box/a%20b", body=b"space")
+        source, js = (
+            ("x-amz-copy-source", "/box/a+b"),
+            ("user-agent", "MinIO (linux; x64) minio-js/8.0.7"),
+        )
+        for headers, expected in (
+            ([source], b"space"),
+            ([source, js], b"plus" if is_server else b"space"),
+        ):
+            await web.ask("PUT", "/box/copy", headers=headers)
+            assert (await web.ask("GET", "/box/copy")).body == expected
+        for date, status in (
+            ("Invalid Date", 200 if is_server else 400),
+            ("Sat, 01 Jan 2000 00:00:00 GMT", 412),
+        ):
+            condition = ("x-amz-copy-source-if-unmodified-since", date)
+            assert (await web.ask("PUT", "/box/copy", headers=[source, condition])).status == status
 
     in_both_modes(story)
 

@@ -20,9 +20,10 @@ their own test suites. `make docs` generates this page from the tables that the 
 
 In a few places, MinIO's SDKs cannot work with AWS's behavior. `server` therefore turns on the setting
 [`minio_dialect`](settings.md#minio_dialect). `serve` behaves like AWS unless you set it. The AWS SDKs work either way.
+A client is recognized by a word in its `User-Agent`.
 
-| Operation | `serve` | `server` | Why |
-|---|---|---|---|
+| Operation | `serve` | `server` | Clients | Why |
+|---|---|---|---|---|
 {differences}
 
 An object has its checksum even if the response omits it. To get a CRC64NVME from CompleteMultipartUpload, name the algorithm in
@@ -65,11 +66,15 @@ def minio_sdks_page() -> str:
 
 
 def _difference(row: Difference) -> str:
-    minio = row.minio
-    if row.user_agent:
-        reach = "also under `serve`" if row.is_for_all else "only, under both commands,"
-        minio += f" ({reach} if the `User-Agent` contains `{row.user_agent}`)"
-    return f"| {row.operation} | {row.aws} | {minio} | {row.reason} |"
+    clients = f"`{row.client}`" if row.client else "all"
+    if row.client_without_setting:
+        same = row.client == row.client_without_setting
+        clients += (
+            ", also under `serve`"
+            if same
+            else f"; `{row.client_without_setting}` also under `serve`"
+        )
+    return f"| {', '.join(row.operations)} | {row.aws} | {row.minio} | {clients} | {row.reason} |"
 
 
 def _extension(row: Extension) -> str:

@@ -94,9 +94,11 @@ class AdminRequest:
         return self.optional(name)
 
     def document(self, kind: type[T]) -> T:
-        """Return the JSON body. Raises `ValidationError`."""
+        """Return the JSON object in the body. A null member counts as absent, as on MinIO. Raises `ValidationError`."""
         try:
-            return msgspec.json.decode(self.body, type=kind)
+            members = msgspec.json.decode(self.body, type=dict[str, msgspec.Raw])
+            given = {name: raw for name, raw in members.items() if bytes(raw) != b"null"}
+            return msgspec.json.decode(msgspec.json.encode(given), type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise ValidationError(f"The request body is invalid: {error}") from error
 

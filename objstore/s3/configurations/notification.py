@@ -19,8 +19,6 @@ from objstore.model.versioned import RecordCodec
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.encode.documents import xml_reply
-from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.xml import Element, tag
 
@@ -47,12 +45,6 @@ class _NotificationKind(ConfigurationKind[Notifications], frozen=True, kw_only=T
     def decode(self, request: S3Request, document: Element | None) -> Configuration:
         skips = request.headers.get("x-amz-skip-destination-validation", "").lower() == "true"
         return NotificationRequest(self, super().decode(request, document).value, skips)
-
-    def encode(self, value: Notifications | None, request: S3Request) -> Reply:
-        """S3 capitalizes the names of filter rules, but `mc event rm` recognizes them only in lower case."""
-        if value is not None and "minio" in request.headers.get("user-agent", "").lower():
-            return xml_reply(self.root, _render(value, is_lower_case=True))
-        return super().encode(value, request)
 
 
 def consumer_of(rule: NotificationRule) -> str:
@@ -154,15 +146,15 @@ def _overlap(first: NotificationRule, second: NotificationRule) -> bool:
     )
 
 
-def _render(value: Notifications, *, is_lower_case: bool = False) -> str:
+def _render(value: Notifications) -> str:
     # SDKs that read a flattened list need its elements to be adjacent.
     order = list(_ELEMENTS.values())
     rules = sorted(value.rules, key=lambda rule: order.index(rule.element))
-    return "".join(_render_rule(one, is_lower_case=is_lower_case or one.is_minio) for one in rules)
+    return "".join(map(_render_rule, rules))
 
 
-def _render_rule(rule: NotificationRule, *, is_lower_case: bool) -> str:
-    names = ("prefix", "suffix") if is_lower_case else ("Prefix", "Suffix")
+def _render_rule(rule: NotificationRule) -> str:
+    names = ("prefix", "suffix") if rule.is_minio else ("Prefix", "Suffix")
     filters = "".join(
         f"<FilterRule>{tag('Name', name)}{tag('Value', value)}</FilterRule>"
         for name, value in zip(names, (rule.prefix, rule.suffix), strict=True)
