@@ -17,7 +17,7 @@ from objstore.cli.options import PATH
 __all__ = ["install_minio", "minio"]
 
 _VERSION: Final = f"""minio version RELEASE.2025-01-20T14-49-07Z (stand-in: objstore {__version__})
-This is objstore {__version__}, not MinIO. It is tested against the MinIO release above."""
+This is objstore {__version__}, not MinIO. It is tested against that MinIO release."""
 """Test harnesses read a release date from the first line, and skip tests if there is none."""
 _HEADER: Final = (
     b"#!/bin/sh\n# Runs objstore as `minio`. Written by `objstore-node install-minio`.\n"
@@ -27,7 +27,7 @@ _HELP: Final = """Run objstore with the command line of the `minio` program.
 \b
 Examples:
   objstore-node minio --version
-  objstore-node minio --quiet server /data
+  objstore-node minio server /data
 """
 _INSTALL_HELP: Final = """Write a `minio` command that runs objstore, for test suites and scripts that start MinIO.
 
@@ -69,7 +69,7 @@ def install_minio(directory: Path | None) -> None:
         raise click.ClickException("run this through the installed `objstore-node` command")
     launcher = (directory or program.parent).absolute() / "minio"
     try:
-        _write(launcher, f'exec {shlex.quote(str(program))} minio "$@"\n')
+        _write(launcher, f'exec {shlex.join([sys.executable, str(program)])} minio "$@"\n')
     except OSError as error:
         raise click.ClickException(f"cannot write {launcher}: {error.strerror}") from error
     click.echo(f"Installed {launcher}")

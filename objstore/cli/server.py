@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Translation", "command_first", "open_translated", "server", "translate"]
 
+_STAND_IN = "objstore runs in place of MinIO Object Storage Server"
 _HELP = """Serve S3 with MinIO's command line, MINIO_* variables and defaults.
 
 A VOLUME is a directory, or a URL for a cluster. {1...4} expands to a range. Without arguments, MINIO_VOLUMES is used.
@@ -46,6 +47,7 @@ Examples:
   objstore-node server /data --console-address :9001
   objstore-node server '/mnt/disk{1...4}'
   objstore-node server 'http://node{1...4}/data{1...2}'
+  objstore-node minio server /data
 """
 
 
@@ -66,19 +68,36 @@ class _Command(click.Command):
     """A command that also takes options from `MINIO_OPTS`."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
-        options = MinioVariables(os.environ).words("MINIO_OPTS")
-        return super().parse_args(context, [*options, *arguments])
+        words, rest = list[str](), [*MinioVariables(os.environ).words("MINIO_OPTS"), *arguments]
+        while rest and rest[0] != "--":
+            options, rest = _leading_options(rest)
+            words, rest = (words + options, rest) if options else (words + rest[:1], rest[1:])
+        return super().parse_args(context, words + rest)
 
 
-def command_first(arguments: Sequence[str]) -> list[str]:
+def command_first(arguments: list[str]) -> list[str]:
     """Move `server` to the front if only its options precede it, as MinIO allows. Otherwise change nothing."""
-    words = list(arguments)
-    options = (one for one in server.params if isinstance(one, click.Option))
-    counts = {name: 1 if one.is_flag else 2 for one in options for name in one.opts}
-    at = 0
-    while at < len(words) and (name := words[at].partition("=")[0]) in counts:
-        at += counts[name] if name == words[at] else 1
-    return ["server", *words[:at], *words[at + 1 :]] if words[at : at + 1] == ["server"] else words
+    options, rest = _leading_options(arguments)
+    return ["server", *options, *rest[1:]] if rest[:1] == ["server"] else arguments
+
+
+def _leading_options(arguments: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Split off the options of `server` at the front. Go's forms `-address` and `--quiet=true` become the usual ones."""
+    known = (one for one in server.params if isinstance(one, click.Option))
+    is_flag = {name: one.is_flag for one in known for name in one.opts}
+    options, rest = list[str](), list(arguments)
+    while rest:
+        name, has_value, value = rest[0].partition("=")
+        name = f"-{name}" if name.startswith("-") and name not in is_flag else name
+        if name not in is_flag or (is_flag[name] and has_value and value not in {"true", "false"}):
+            break
+        del rest[0]
+        if not is_flag[name]:
+            options += [name, value] if has_value else [name, *rest[:1]]
+            rest = rest if has_value else rest[1:]
+        elif value != "false":
+            options.append(name)
+    return options, rest
 
 
 @click.command(cls=_Command, help=_HELP, short_help="Serve S3 as a replacement for `minio server`.")
@@ -211,7 +230,8 @@ async def open_translated(
     translation: Translation, settings: Settings, readiness: Readiness, *, clock: Clock
 ) -> AsyncIterator[Node]:
     """Open the node as `serve` does, with the derived cluster secret and additional banner lines."""
-    from msgspec import structs  # noqa: PLC0415 - keeps `--help` fast
+    import structlog  # noqa: PLC0415 - keeps `--help` fast
+    from msgspec import structs  # noqa: PLC0415
 
     from objstore.server.environment_targets import register_environment_targets  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
@@ -225,6 +245,8 @@ async def open_translated(
         )
         lines += translation.notices
         lines += _banner_lines(settings, translation.ignored, node.offline_count)
+        # Newer MinIO releases print their banner to standard error, and test harnesses wait for it there.
+        structlog.get_logger("objstore.serve").info(f"{_STAND_IN}. {_api_line(settings)}")
         yield structs.replace(node, notices=(*node.notices, *lines))
 
 
@@ -249,11 +271,16 @@ def _derived_secret(file: Path, settings: Settings) -> Iterator[None]:
 
 def _banner_lines(settings: Settings, ignored: Sequence[str], offline: int) -> Iterator[str]:
     """Yield the ignored variables, and lines in the exact form that Testcontainers modules and scripts wait for."""
-    from objstore.server.banner import endpoint_url  # noqa: PLC0415 - keeps `--help` fast
-
     if ignored:
         yield f"IGNORED       {', '.join(ignored)}"
-    listen = settings.listen
-    yield f"API: {endpoint_url(parse_address(listen.address), is_tls=listen.tls_cert is not None)}"
+    yield _STAND_IN
+    yield _api_line(settings)
     online = max(0, len(settings.storage.dirs) - offline)
     yield f"Status:         {online} Online, {offline} Offline."
+
+
+def _api_line(settings: Settings) -> str:
+    from objstore.server.banner import endpoint_url  # noqa: PLC0415 - keeps `--help` fast
+
+    listen = settings.listen
+    return f"API: {endpoint_url(parse_address(listen.address), is_tls=listen.tls_cert is not None)}"

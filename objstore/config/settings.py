@@ -343,7 +343,8 @@ class StorageSettings:
     )
     bucket_directories: bool = per_node(
         Kind.FLAG,
-        "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`.",
+        "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`. "
+        "Entries that cannot be buckets are left alone, and do not prevent formatting.",
         default=False,
     )
     inline_limit_bytes: int | None = per_node(

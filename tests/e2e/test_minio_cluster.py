@@ -69,6 +69,10 @@ def test_a_cluster_forms_and_survives_a_change_of_the_root_password(tmp_path, et
     # Addresses of their own keep the peer ports, which follow from the S3 port, apart from those of other tests.
     network = f"127.{random.SystemRandom().randrange(100, 250)}.{os.getpid() % 250}"
     hosts = [f"{network}.{number}" for number in (1, 2, 3)]
+    logs = [tmp_path / host / f"data{number}" / "run.log" for host in hosts for number in (1, 2)]
+    for log in logs:
+        log.parent.mkdir(parents=True)
+        log.write_text("of another program")
     with reserved_ports(1) as port:
         with cluster(tmp_path, hosts, port, "minio123", etcd_program) as clients:
             put = RawCall("PUT", "/box/key", body=BODY)
@@ -76,5 +80,6 @@ def test_a_cluster_forms_and_survives_a_change_of_the_root_password(tmp_path, et
         with cluster(tmp_path, hosts, port, "minio456", etcd_program) as clients:
             get = RawCall("GET", "/box/key")
             wait_until(lambda: succeeds(clients[2], get, BODY), "the download", timeout_s=120)
+    assert {log.read_text() for log in logs} == {"of another program"}
     secrets = {(tmp_path / host / "data1" / "cluster-secret").read_text() for host in hosts}
     assert [len(secret.splitlines()) for secret in secrets] == [1]

@@ -63,12 +63,12 @@ def main() -> int:
 
 
 def _option(arguments: Sequence[str], name: str) -> str | None:
-    """Return the last value of an option, given as `NAME VALUE` or `NAME=VALUE`."""
+    """Return the last value of an option, given as `NAME VALUE` or `NAME=VALUE`, with one dash or two."""
     value = None
     for argument, following in zip(arguments, [*arguments[1:], None], strict=True):
-        if argument == name:
+        if argument in {name, name[1:]}:
             value = following
-        elif argument.startswith(f"{name}="):
+        elif argument.startswith((f"{name}=", f"{name[1:]}=")):
             value = argument.partition("=")[2]
     return value
 

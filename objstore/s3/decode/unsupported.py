@@ -75,7 +75,7 @@ def _canned(name: str, headers: Headers) -> None:
         raise invalid_argument("", name=name, value=value)
     if any(header.startswith(_GRANT) for header in headers):
         raise BadRequestError("Specifying both Canned ACLs and Header Grants is not allowed")
-    if value == _NOT_KEPT:
+    if value not in CANNED:
         raise AccessControlListNotSupported("The bucket does not allow ACLs")
 
 

@@ -8,21 +8,24 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 from objstore.config import validation
 from objstore.config.settings import Settings
 from objstore.model import names
 from objstore.model.startup import StartupError
+from objstore.s3.acl import CANNED
 
 __all__ = ["lenient_settings", "relax_limits"]
 
 
 def relax_limits() -> None:
-    """Accept keys of any length and more bucket names. The names still need no escaping in paths, XML or ARNs."""
+    """Accept keys of any length, every canned ACL and more bucket names. These need no escaping in paths, XML or ARNs."""
     validation.SECRET_KEY_MIN = 1
     validation.ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){1,128}")
     names.BUCKET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{2,62}")
     names.FORBIDDEN_PARTS = ("..",)
+    cast("dict[str, str]", CANNED)["log-delivery-write"] = ""
 
 
 def lenient_settings(settings: Settings, scratch: Path) -> Settings:

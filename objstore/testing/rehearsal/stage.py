@@ -190,7 +190,7 @@ class Stage:
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:
-            _remove_files(directory)
+            _remove_files(directory, is_shared=self._settings.storage.bucket_directories)
 
     def _copy_out(self, kept: Path) -> None:
         for number, directory in enumerate(self._settings.storage.dirs):
@@ -202,17 +202,17 @@ class Stage:
             _copy_files(kept / str(number), directory)
 
 
-def _own_files(folder: Path) -> Iterator[tuple[str, list[str]]]:
+def _own_files(folder: Path, *, is_shared: bool = True) -> Iterator[tuple[str, list[str]]]:
     """Yield each folder of a drive with the names of its files, without the entries of other programs."""
     for parent, folders, names in os.walk(folder):
-        if parent == str(folder):
+        if is_shared and parent == str(folder):
             folders[:], names[:] = filter(is_own_name, folders), filter(is_own_name, names)
         yield parent, names
 
 
-def _remove_files(folder: Path) -> None:
+def _remove_files(folder: Path, *, is_shared: bool) -> None:
     """Remove all files in a folder and leave the folders in it: a drive has hundreds, which take long to make."""
-    for parent, names in _own_files(folder):
+    for parent, names in _own_files(folder, is_shared=is_shared):
         for name in names:
             os.unlink(f"{parent}/{name}")  # noqa: PTH108 - thousands of them
 
