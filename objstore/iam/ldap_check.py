@@ -91,7 +91,8 @@ def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> 
     if not mappings:
         raise _failure("neither the user nor a group has a policy; run `objstore-node ldap attach`")
     yield "; ".join(
-        f"{', '.join(map(policy_name, one.attached))} from {one.dn}" for one in mappings
+        f"{', '.join(map(policy_name, one.attached))} from {one.dn}{'' if one in mappings else ' (Deny only)'}"
+        for one in view.mappings_of(user.dn, user.groups + user.deny_only_groups)
     )
 
 

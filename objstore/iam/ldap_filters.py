@@ -14,7 +14,7 @@ __all__ = ["NameTerm", "filled", "folded", "ignoring_case", "name_terms"]
 _TERM: Final = re.compile(r"\(\s*([\w.;-]*)([^()=]*)=([^()]*%s[^()]*)\)")
 _EQUALITY: Final = re.compile(r"\s*|:(?!dn:)[\w.-]*:?", re.IGNORECASE)
 _ESCAPE: Final = re.compile(rb"\\([0-9A-Fa-f]{2})")
-_TRUSTED_FIRST: Final = ("samaccountname", "uid", "userprincipalname", "cn", "mail")
+_TRUSTED_FIRST: Final = ("samaccountname", "uid", "userid", "userprincipalname", "cn", "mail")
 
 
 class NameTerm(NamedTuple):

@@ -178,11 +178,11 @@ class LdapQueries:
         names = {}
         for attribute in self._naming:
             values = entry.texts(attribute)
-            if self._groups_list_names:
+            if self._groups_list_names or not values:
                 # A search of its own also gets aliases and subtypes, and tells a missing attribute from an unreadable one.
                 found = self._connection.read(entry.dn, [attribute], f"({attribute}=*)")
                 values = [v for key in found.attributes for v in found.texts(key)] if found else []
-                if found and not values:
+                if found and not values and (self._groups_list_names or len(self._naming) > 1):
                     raise UnknownGroups(f"the lookup account may not read {attribute}")
             terms = (term for term in self._terms if term.attribute == attribute)
             names[attribute] = {name for term in terms for name in term.names(values)}

@@ -55,13 +55,13 @@ class Side:
     def __init__(self, server):
         self.endpoint = S3Endpoint(server.endpoint_url, server.access_key, server.secret_key)
         self._key = derive_key(server.secret_key)
-        self._clients = {}
+        self.clients = {}
 
     async def open(self, stack):
         self.root = await stack.enter_async_context(S3Client(self.endpoint, SystemClock()))
         for name in set(CALLERS):
             client = S3Client(S3Endpoint(self.endpoint.url, name, name and SECRET), SystemClock())
-            self._clients[name] = await stack.enter_async_context(client)
+            self.clients[name] = await stack.enter_async_context(client)
         for bucket in BUCKETS:
             await self.root.request("PUT", bucket)
             for key in OBJECTS:
@@ -89,7 +89,7 @@ class Side:
         # MinIO occasionally resets a connection that is reused.
         headers = probe.headers | content_md5(probe.body) | {"connection": "close"}
         try:
-            response = await self._clients[caller].request(
+            response = await self.clients[caller].request(
                 *target, query=probe.query, headers=headers, body=probe.body
             )
         except OutboundError as error:
@@ -176,7 +176,7 @@ async def compare(servers, directory):
                 caller, probe = rng.choice(CALLERS), random_probe(rng)
                 verdicts = await old.allows(caller, probe), await new.allows(caller, probe)
                 counts[verdicts] += 1
-                if verdicts == (False, True):
+                if verdicts == (False, True) and not probe.may_differ_under(world):
                     widened.append(
                         f"OBJSTORE_SEED={seed}: {caller!r} may {probe} in {json.dumps(world)}"
                     )

@@ -7,6 +7,8 @@ import pytest
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY, FeatureGate
 from objstore.iam.errors import LdapUnavailable
 from objstore.model.errors import UpgradeIncomplete
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.ldap import LdapConnection
 from tests.http.test_ldap import ALLOWED, DENIED, slapd, story
 from tests.kit.clients.minio_admin import allow, deny, policy
 from tests.kit.machines.slapd import GROUPS, SIZE_LIMIT, group_dn, password_of, user_dn
@@ -126,6 +128,21 @@ def test_a_filter_whose_names_cannot_be_listed_needs_groups_that_list_dns(story)
 
     story(is_rejected, **FILTERS | {"ldap_user_filter": "(uid=%s*)"})
     story(works, ldap_user_filter="(uid=%s*)")
+
+
+def test_a_server_without_extensible_matching_finds_the_lower_case_name(story, slapd, monkeypatch):
+    def search(connection, base, query, *more, real=LdapConnection.search, **options):
+        if ":=" in query:
+            raise OutboundError("unwillingToPerform", retryable=False)
+        return real(connection, base, query, *more, **options)
+
+    async def play(root):
+        assert f"{group_dn('lower')} (Deny only)" in (await root.steps("alice"))[4]["detail"]
+
+    monkeypatch.setattr(LdapConnection, "search", search)
+    slapd.replace(ALICE, "uid", "alice", "Smith")
+    slapd.add_posix_group("lower", "smith")
+    story(play, **FILTERS)
 
 
 def test_a_record_from_before_feature_level_4_is_corrected_or_deactivated(

@@ -85,6 +85,10 @@ class Probe(NamedTuple):
     body: bytes = b""
     changed: str = ""
 
+    def may_differ_under(self, policies: object) -> bool:
+        """Return whether `s3:versionid` tests a version in the body, which MinIO does not see (docs/import-access.md)."""
+        return b"<VersionId>" in self.body and "s3:versionid" in str(policies)
+
 
 def random_policy(rng: random.Random, bucket: str = "") -> dict[str, Any]:
     """Return an identity policy, or the policy of a bucket. MinIO may find it invalid."""
