@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import subprocess
 import uuid
 from pathlib import Path
 
 import pytest
+
+from objstore.testing.ports import free_port
+from tests.clients.test_mc_events import KEYS, minio_server
+from tests.needs import CLIENTS_CACHE, require
 
 pytestmark = pytest.mark.transports("http", "https")
 
@@ -59,3 +64,14 @@ def test_java(shell, bucket, nothing_left):
     classes = f"{folder}/classes:{folder}/jars/*"
     shell.run("java", "-XX:TieredStopAtLevel=1", *options, "-cp", classes, "Client", bucket)
     assert nothing_left()
+
+
+@pytest.mark.extended
+def test_minio_java(tmp_path, bucket):
+    """minio-java 8.5 needs MinIO's form of some responses, so it runs against `objstore-node server`."""
+    require("java")
+    folder, port = CLIENTS_CACHE / "java", free_port()
+    java = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{folder}/classes:{folder}/jars/*"]
+    with minio_server(tmp_path, port, {"MINIO_KMS_SECRET_KEY": f"test:{'A' * 43}="}):
+        arguments = [f"http://127.0.0.1:{port}", *KEYS, bucket]
+        subprocess.run([*java, "MinioJava", *arguments], check=True, timeout=900)

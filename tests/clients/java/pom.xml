@@ -1,5 +1,5 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
-  <!-- Names what Client.java needs, with one version for all modules of the SDK. Nothing is built with it: see tools/client_programs.py. -->
+  <!-- The SDKs that the programs in this folder need. Nothing is built with this file: see tools/client_programs.py. -->
   <modelVersion>4.0.0</modelVersion>
   <groupId>invalid.objstore</groupId>
   <artifactId>clients</artifactId>
@@ -9,6 +9,11 @@
       <groupId>software.amazon.awssdk</groupId>
       <artifactId>s3</artifactId>
       <version>2.42.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.minio</groupId>
+      <artifactId>minio</artifactId>
+      <version>8.5.17</version>
     </dependency>
   </dependencies>
   <build>
