@@ -26,7 +26,7 @@ from tests.conformance.sdks.namespace import (
     isolating_command,
 )
 from tests.conformance.sdks.record import Record
-from tests.conformance.sdks.servers import serving
+from tests.conformance.sdks.servers import check_minio, serving
 from tests.conformance.sdks.suite import Server, Suite, SuiteError, all_suites
 from tests.needs import CLIENTS_CACHE
 
@@ -45,6 +45,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--cluster", action="store_true", help="test one node of three")
     add("--only", action="append", default=[], metavar="TEXT", help="select tests by name")
     add("--isolated", action="store_true", help=argparse.SUPPRESS)
+    add("--unprepared", action="append", default=[], help=argparse.SUPPRESS)
     args = parser.parse_intermixed_args()
     if args.directory.is_relative_to(HERE.parent.parent.resolve()):
         parser.error("DIR must be outside the repository")
@@ -73,6 +74,10 @@ def run_suite(suite: Suite, args: argparse.Namespace) -> dict[str, str]:
 
 def check_suite(suite: Suite, args: argparse.Namespace) -> tuple[int, list[str]]:
     """Run a suite, and record it if requested. Return an exit code and the lines of the report."""
+    if suite.name in args.unprepared:
+        return 2, [
+            f"{suite.title}: NOT RUN: it is not installed; see the first lines of the output"
+        ]
     started = time.monotonic()
     try:
         found = run_suite(suite, args)
@@ -100,10 +105,16 @@ def main() -> int:
         return max((code for code, _ in reports), default=2)
     prefix = isolating_command()
     os.environ["PATH"] += f"{os.pathsep}{CLIENTS_CACHE / 'conda' / 'bin'}"  # MinIO and mc
+    if args.peer and any(suite.peer == "MinIO" for suite in args.suites):
+        check_minio()
     args.directory.mkdir(parents=True, exist_ok=True)
-    for suite in args.suites:
-        suite.prepare(args.directory)
     command = [*prefix, sys.executable, "-m", __package__, "--isolated", *sys.argv[1:]]
+    for suite in args.suites:
+        try:
+            suite.prepare(args.directory)
+        except ERRORS as error:
+            print(f"{suite.title}: {error}", file=sys.stderr)
+            command.append(f"--unprepared={suite.name}")
     return os.execvpe(command[0], command, isolated_environment())
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import ssl
 import subprocess
 import sys
@@ -19,6 +20,14 @@ from tests.kit.waiting import wait_until
 
 _PORTS = (9000, 9001, 9002)
 """All ports are free in a new network namespace."""
+
+
+def check_minio() -> None:
+    """Raise `SuiteError` unless the `minio` on the PATH is MinIO."""
+    if not shutil.which("minio"):
+        raise SuiteError("minio not found: run `make client-programs`")
+    if b"objstore" in subprocess.check_output(["minio", "--version"]):
+        raise SuiteError(f"{shutil.which('minio')} runs objstore, so it cannot be the peer")
 
 
 @contextmanager
