@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import hashlib
+import json
 import os
 import socket
 import subprocess
@@ -20,6 +21,7 @@ from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
 from objstore.drives import monitor as drive_monitor
+from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.metadata.replicas import host as replica_host
 from objstore.metadata.replicas import read_thread
 from objstore.testing import S3Server
@@ -27,9 +29,12 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.etcd_versions import etcd_programs
+from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.loop_drives import LoopDrives
+from tests.kit.machines.tuning import tune
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
-from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
+from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
 
 pytest_plugins = ["tests.tiers", "tests.reporting"]
 
@@ -180,6 +185,15 @@ def _no_stall_detection():
     with pytest.MonkeyPatch.context() as patch:
         for module in (replica_host, read_thread, drive_monitor):
             patch.setattr(module, "STALLED_S", 600.0)
+        yield
+
+
+@pytest.fixture(scope="module")
+def small_layout():
+    """Give the stores in this process few partitions and folders. Creating and scanning empty ones takes most of a short test."""
+    import_product()  # A module that was imported later would keep the overrides.
+    with pytest.MonkeyPatch.context() as patch:
+        tune(few_partitions(CLUSTER_SPREAD) | FEW_FOLDERS, patch.setattr)
         yield
 
 
@@ -337,6 +351,38 @@ class ClientShell:
     def run_program(self, name: str, *arguments: str, python: str = "python", **more: str) -> None:
         """Run one of tests/clients/programs. Fails unless it came to its end."""
         self.run_python(PROGRAMS / f"{name}_program.py", *arguments, python=python, **more)
+
+
+@pytest.fixture(scope="session")
+def aws_forks():
+    require("clients")
+    command = [CLIENTS_BIN / "python", "-P", ROOT / "tests/clients/aws_forks.py"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env={"LC_ALL": "C.UTF-8"}, text=True, **pipes) as process:
+        yield process
+
+
+@pytest.fixture
+def aws(aws_forks, shell, tmp_path_factory):
+    """Run `aws` like `shell.run`, but without its start-up time."""
+    folder = tmp_path_factory.mktemp("aws")
+    streams = source, output, errors = [folder / name for name in ("stdin", "stdout", "stderr")]
+
+    def run(*arguments: str, code: int = 0, stdin: bytes = b"") -> str:
+        source.write_bytes(stdin)
+        request = {
+            "command": ["aws", *arguments],
+            "environment": shell.environment(),
+            "folder": shell.folder,
+            "streams": streams,
+            "deadline_s": CLIENT_DEADLINE_S,
+        }
+        aws_forks.stdin.write(json.dumps(request, default=str) + "\n")
+        aws_forks.stdin.flush()
+        assert int(aws_forks.stdout.readline()) == code, (arguments, errors.read_text()[-3000:])
+        return output.read_text(encoding="utf-8")
+
+    return run
 
 
 @pytest.fixture

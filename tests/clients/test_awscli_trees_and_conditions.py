@@ -9,12 +9,6 @@ import pytest
 pytestmark = pytest.mark.transports("https")
 
 
-@pytest.fixture
-def aws(shell):
-    """Run `aws` with arguments; return what it printed."""
-    return lambda *arguments, **more: shell.run("aws", *arguments, **more)
-
-
 def test_trees_with_filters(aws, shell, made_bucket, tree, same):
     """`cp --recursive` and `rm --recursive` with `--exclude` and `--include`, and a sync that compares sizes only."""
     url = f"s3://{made_bucket}"

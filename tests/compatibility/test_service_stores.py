@@ -68,7 +68,10 @@ def run(store, *words):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("name", system_rows(DEPLOYMENTS, "cluster"))
+# CI starts the clusters of the releases before and after this one.
+@pytest.mark.parametrize(
+    "name", [extended(one) if one == "cluster" else one for one in DEPLOYMENTS]
+)
 def test_released_store_keeps_its_data_services(name, tmp_path):
     if name == "cluster":
         require("etcd")

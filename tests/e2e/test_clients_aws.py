@@ -17,12 +17,6 @@ MIB = 1024 * 1024
 
 
 @pytest.fixture
-def aws(shell):
-    """Run `aws` with arguments; return what it printed."""
-    return lambda *arguments, **more: shell.run("aws", *arguments, **more)
-
-
-@pytest.fixture
 def url(aws):
     """A bucket made with `aws s3 mb`, removed with everything in it with `aws s3 rb --force`."""
     name = f"s3://aws-{uuid.uuid4().hex[:16]}"

@@ -13,7 +13,8 @@ from tests.kit.machines.hosts import Loopback
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
-pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.system(long=True), pytest.mark.extended, pytest.mark.timeout(1200)]
+"""CI changes the etcd versions of running clusters in tests/crash/test_membership_sequences.py."""
 
 
 def minors(cluster):
@@ -28,7 +29,7 @@ def start(cluster, program):
     cluster.follow("Start a cluster")
 
 
-@pytest.mark.parametrize("newest", [5, pytest.param(7, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("newest", [5, 7])
 def test_an_upgrade_disturbs_no_client_and_a_rollback_loses_nothing(etcd_versions, pattern, newest):
     with quick_directory() as folder, DocumentedCluster(Loopback(), folder) as cluster:
         start(cluster, etcd_versions[4])
@@ -44,7 +45,6 @@ def test_an_upgrade_disturbs_no_client_and_a_rollback_loses_nothing(etcd_version
         load.verify()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("old", [4, 5, 6])
 def test_the_limits_of_a_rollback_are_those_of_the_manual(etcd_versions, old):
     with quick_directory() as folder, DocumentedCluster(Loopback(), folder) as cluster:

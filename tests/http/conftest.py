@@ -168,6 +168,11 @@ async def open_web(*directories, clock=None, **storage):
         yield Web(node, clock, "root-key", "root-secret-0123456789")
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _layout(small_layout):
+    """tests/e2e has the real numbers of partitions and folders."""
+
+
 @pytest.fixture(autouse=True)
 def page(tmp_path_factory, monkeypatch):
     """Give the console a small page: these tests are about what it asks."""

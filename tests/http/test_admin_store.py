@@ -41,6 +41,11 @@ def test_an_object_is_followed_to_its_shards(run):
     run(story, directories=4, block_bytes=1 << 20)
 
 
+@pytest.fixture(scope="module")
+def small_layout():
+    """These tests check the real size of the ring."""
+
+
 def test_the_store_tells_how_it_is(run):
     """One page for what otherwise takes a command line, a metrics service and a log."""
 

@@ -13,6 +13,9 @@ import structlog
 from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.stateful import run_state_machine_as_test
 
+from tests.kit.machines.fork_server import import_product
+from tests.kit.machines.tuning import tune
+from tests.kit.machines.warm_server import few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.model.client import ROOT, SECRET, USER
 from tests.model.clock import MovedClock
@@ -26,6 +29,8 @@ STEPS_MIN = 10
 """Hypothesis also tries shorter sequences. They are checked, but not counted."""
 _ROUND = 9
 """Sequences with one seed. From the tenth on, Hypothesis would mostly vary earlier ones and cut them short."""
+_PARTITIONS = 16
+"""Of a catalog, except in long runs. Starts, scrubs and backups would spend most of their time on empty ones."""
 _BUCKETS_PER_DIRECTORY = 50
 """Each change of a bucket's settings costs more in a store with more buckets."""
 
@@ -157,6 +162,9 @@ def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
         )  # A backup would wait for every disk of the machine.
         patch.setattr("objstore.integrity.scrub.throttle.pause_after", lambda *_, **__: 0.0)
         patch.setattr("objstore.cli.scrub._POLL_S", 0.01)
+        if "OBJSTORE_MODEL_SEQUENCES" not in os.environ:
+            import_product()  # A module that was imported later would keep the overrides.
+            tune(few_partitions(_PARTITIONS), patch.setattr)
         if shape == "coded":  # Otherwise all objects of the model would be small enough for copies.
             patch.setattr("objstore.replication.store.SMALL_BYTES_MAX", 2 * INLINE_BYTES)
         with closing(Campaign(SHAPES[shape], home, MovedClock(patch), etcd_url, log)) as campaign:

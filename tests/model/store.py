@@ -31,7 +31,7 @@ from objstore.config.settings import (
     StorageSettings,
 )
 from objstore.jobs.job import JobState
-from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata import partitioning
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
 from objstore.server.process.event_loop import new_event_loop
@@ -218,7 +218,7 @@ class Store:
 
     def _has_leaders(self) -> bool:
         statistics = [server.node.replica_statistics() for server in self.servers]
-        partitions = PARTITIONS_COUNT if self.is_cluster else statistics[0].partitions
+        partitions = partitioning.PARTITIONS_COUNT if self.is_cluster else statistics[0].partitions
         return sum(one.states["leader"] for one in statistics) == partitions
 
     def _on_all(self, action: Callable[[Server], Awaitable[None]]) -> None:

@@ -136,6 +136,7 @@ def _main() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     import_product()
     importlib.import_module("objstore.testing.rehearsal.command").import_rest()
+    gc.freeze()  # Otherwise each fork would scan, and thereby copy, all objects of the imports.
     gc.enable()
     os.chdir("/")  # A drive that a test has mounted must not stay busy.
     options, *words = Mould(socket.socket(fileno=os.dup(0))).await_order()

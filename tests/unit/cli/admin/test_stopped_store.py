@@ -24,6 +24,8 @@ from objstore.server.node import open_node
 from objstore.server.request_path import Mode
 from tests.http.conftest import START_MS, Clock, Web, open_web, settings_for
 
+pytestmark = pytest.mark.usefixtures("small_layout")
+
 AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
 READING = [
