@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from pathlib import Path
 
 from tests.conformance.results import FAILED, PASSED
 from tests.conformance.sdks.record import Record
 from tests.conformance.sdks.suite import Server, Suite
-
-DRIVERS = Path(__file__).parent / "drivers"
 
 
 def case_results(suite: Suite, server: Server, cases: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -19,7 +19,8 @@ from pathlib import Path
 from threading import Thread
 
 from tests.conformance.results import FAILED, PASSED, SKIPPED
-from tests.conformance.sdks.case_results import DRIVERS, case_results
+from tests.conformance.sdks.case_results import case_results
+from tests.conformance.sdks.python_environment import DRIVERS
 from tests.conformance.sdks.suite import Server, Suite, SuiteError
 
 _STATUSES = {"PASS": PASSED, "FAIL": FAILED, "NA": SKIPPED}

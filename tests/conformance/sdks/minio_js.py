@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.conformance.results import FAILED, PASSED, SKIPPED
-from tests.conformance.sdks.case_results import DRIVERS, case_results
+from tests.conformance.sdks.case_results import case_results
+from tests.conformance.sdks.python_environment import DRIVERS
 from tests.conformance.sdks.suite import Server, Suite, SuiteError
 
 VERSION = "8.0.7"
