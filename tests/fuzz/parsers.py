@@ -709,7 +709,8 @@ def fuzz_distinguished_name(data: bytes) -> None:
 def fuzz_ldap_filter(data: bytes) -> None:
     """An LDAP filter, and an attribute value on the next line: no value changes the structure of the filled filter."""
     template, _, value = _text(data).partition("\n")
-    for term in ldap_filters.name_terms(template[:200]):
+    template = template[:200]  # It comes from the settings, and only the value from the directory.
+    for term in ldap_filters.name_terms(template):
         assert term.text in template
         assert all(term.names([value[:30]]))
     for text in (template, ldap_filters.ignoring_case(template)):
