@@ -193,10 +193,10 @@ def refuse_headers(request: S3Request) -> None:
 
 
 def blamed_on_extension(error: ObjstoreError, request: S3Request) -> ObjstoreError:
-    """Return the 501 error of an extension that would have prevented `error`, or else `error`."""
+    """Return the 501 error of an extension that would have prevented `error`, with its cause, or else `error`."""
     for name in PLANS[tuple(request.headers)].extensions:
         if (extension := _requested(name, request)) and isinstance(error, extension.overcomes):
-            return extension.error(name)
+            return extension._replace(advice=error.message or extension.advice).error(name)
     return error
 
 

@@ -30,3 +30,18 @@ def test_forced_deletions_are_rejected_and_change_nothing(run):
         assert await client.contents() == {}
 
     run(story)
+
+
+def test_a_forced_bucket_deletion_says_what_remains(run):
+    async def story(web):
+        client = RestoreClient(web)
+        await client.window(3600)
+        await client.ok("PUT", "key", b"data")
+        await client.ok("DELETE", "key")
+        cause = (await client.s3("DELETE", "")).element("Message")
+        response = await client.s3("DELETE", "", b"", FORCE)
+        assert response.status == 501
+        assert "window" in cause
+        assert response.element("Message").endswith(cause)
+
+    run(story)

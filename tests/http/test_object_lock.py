@@ -209,7 +209,7 @@ def test_nothing_removes_a_compliance_version_before_its_date(run):
         for key in ("dir", "dir/", "dir/k"):
             assert (await box.delete(key, None)).headers["x-amz-delete-marker"] == "true"
         assert (await box.hold("dir/k", "ON")).status == 405
-        assert (await box.ask("DELETE", headers=force)).code == "BucketNotEmpty"
+        assert (await box.ask("DELETE", headers=force)).code == "NotImplemented"
 
         web.clock.at += 2 * DAY - 1
         assert outcome(await box.delete("dir/k", version)) == LOCKED
