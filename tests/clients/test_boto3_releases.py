@@ -14,8 +14,10 @@ from pathlib import Path
 import pytest
 
 from tests.needs import require
+from tests.tiers import extended
 
-pytestmark = pytest.mark.transports("http", "https")
+pytestmark = pytest.mark.transports(extended("http"), "https")
+"""Over HTTP, all releases sign whole bodies, as the current one does in tests/e2e/test_boto3_objects.py."""
 
 ROOT = Path(__file__).resolve().parents[2]
 HOMES = {

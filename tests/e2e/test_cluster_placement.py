@@ -19,7 +19,8 @@ from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import MOUNTING, require
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended]
+"""CI has the placement rules in tests/properties/test_placement_hardware.py, and mixed releases in the rolling upgrade."""
 
 ZONES = "abcc"
 TMPFS_MIB = {2: 256, 3: 1792}

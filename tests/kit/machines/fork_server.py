@@ -10,6 +10,7 @@ during imports or lazy imports. The fork server exits with the test run, which k
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import gc
 import importlib
@@ -40,6 +41,7 @@ __all__ = ["fork_program", "import_product", "run_program"]
 _ROOT: Final = Path(__file__).resolve().parents[3]
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # prctl(2)
 _LIBRARIES: Final = ("encodings.idna", "uvicorn.lifespan.off")
+_exit_codes: list[int] = []
 
 
 def fork_program(
@@ -131,7 +133,16 @@ def _prepare_fork(
         os.environ["PYTHONPATH"] = os.pathsep.join([*paths, str(_ROOT)])
 
 
+def _skip_teardown() -> None:
+    """Exit after all threads and other exit handlers have ended. Freeing every module would cost more than most commands."""
+    if _exit_codes:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(_exit_codes[0])
+
+
 def _main() -> None:
+    atexit.register(_skip_teardown)
     gc.disable()
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     import_product()
@@ -142,7 +153,12 @@ def _main() -> None:
     options, *words = Mould(socket.socket(fileno=os.dup(0))).await_order()
     _prepare_fork(**json.loads(options))
     sys.argv = ["objstore-node", *words]
-    importlib.import_module("objstore.cli.entry").main()
+    try:
+        importlib.import_module("objstore.cli.entry").main()
+    except SystemExit as ending:
+        if isinstance(ending.code, int):
+            _exit_codes.append(ending.code)
+        raise
 
 
 if __name__ == "__main__":
