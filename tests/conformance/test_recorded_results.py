@@ -1,0 +1,55 @@
+"""The committed results of the public suites, and the verdicts of their runner."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.conformance.page import PAGE, render
+from tests.conformance.results import FAILED, HERE, PASSED, SKIPPED, Reason
+from tests.conformance.sdks.record import Record
+from tests.conformance.sdks.suite import all_suites
+
+
+def test_the_page_is_current() -> None:
+    assert PAGE.read_text() == render(), "run `make docs`"
+
+
+@pytest.mark.parametrize("name", all_suites())
+def test_every_gap_has_a_reason_and_no_reason_is_obsolete(name) -> None:
+    record = Record.load(all_suites()[name])
+    assert record.problems(record.ours) == {}
+    others = [test for test, result in record.ours.items() if result != PASSED]
+    assert [reason.text for reason in record.reasons if not any(map(reason.fits, others))] == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, set()),
+        ({"explained": PASSED, "new": FAILED}, set()),
+        ({"both": SKIPPED}, {"LOST", "NOT EXPLAINED"}),
+        ({"ours": FAILED}, {"LOST"}),
+        ({"explained": None}, {"MISSING"}),
+        ({"both": None, "ours": None}, {"EMPTY", "MISSING"}),
+    ],
+)
+def test_a_run_is_compared_with_the_record(changes, expected) -> None:
+    record = Record(
+        peer={"both": PASSED, "explained": PASSED, "ours": FAILED},
+        ours={"both": PASSED, "explained": SKIPPED, "ours": PASSED},
+        reasons=[Reason("", "deliberate", ("^explained$",), ())],
+    )
+    found = {name: result for name, result in (record.ours | changes).items() if result}
+    assert record.problems(found).keys() == expected
+
+
+def test_nothing_is_installed_or_run_without_a_namespace(tmp_path) -> None:
+    command = [sys.executable, "-m", "tests.conformance.sdks", tmp_path / "suites"]
+    options = {"cwd": HERE.parent.parent, "env": {"PATH": str(tmp_path)}, "text": True}
+    ended = subprocess.run(command, capture_output=True, check=False, **options)
+    assert ended.returncode == 2
+    assert "cannot create a network namespace" in ended.stderr
+    assert not list(tmp_path.iterdir())
