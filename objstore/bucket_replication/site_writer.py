@@ -10,8 +10,11 @@ from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.bucket_replication import is_small
 from objstore.model.checksum import Checksum
 from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
+from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
 from objstore.model.objects import InlineBody, ObjectVersion
+from objstore.outbound.errors import OutboundError
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import (
     EntryKind,
@@ -23,6 +26,7 @@ __all__ = ["SiteWriter"]
 
 _BODY_BYTES_MAX: Final = 2 * 1024 * 1024
 """The bodies in one request."""
+_ENDED: Final = Retention(RetentionMode.GOVERNANCE, Instant(0))
 
 
 class SiteWriter(Writer):
@@ -90,15 +94,32 @@ class SiteWriter(Writer):
         return _entry(item, EntryKind.OBJECT, body, shown_checksum(version.checksum, key))
 
     async def _send_large(self, item: Item) -> None:
-        version = item.version
-        await self._uploader.upload(
-            version, object_headers(item, version.lock), _identity(version), {}
-        )
-        if (version.origin or NO_ORIGIN).stamps != NO_STAMPS:
+        stamps, lock = (item.version.origin or NO_ORIGIN).stamps, item.version.lock or ObjectLock()
+        is_released = stamps.retention and lock.retention is None
+        if not (is_released and await self._upload_without_default(item, lock)):
+            await self._upload(item, lock)
+        if stamps != NO_STAMPS:
             update = [_entry(item, EntryKind.UPDATE)]
             (error,) = await self._client.merge_versions(self._remote, update)
             if error is not None:
                 raise error
+
+    async def _upload(self, item: Item, lock: ObjectLock) -> None:
+        headers = object_headers(item, lock)
+        await self._uploader.upload(item.version, headers, _identity(item.version), {})
+
+    async def _upload_without_default(self, item: Item, lock: ObjectLock) -> bool:
+        """Send a version whose retention was removed. Return False if the destination insists on its default retention.
+
+        An upload has no stamps that would tell of the removal. It gets a retention that has ended, which the update removes.
+        """
+        try:
+            await self._upload(item, ObjectLock(_ENDED, lock.legal_hold))
+        except OutboundError as error:
+            if error.status not in {400, 403}:
+                raise
+            return False
+        return True
 
     async def _post(self, entries: Sequence[tuple[Item, MergeEntry]]) -> None:
         """Finish the items, except those whose data the destination needs."""

@@ -183,6 +183,25 @@ def test_the_default_retention_of_the_destination_is_no_difference(sites):
     assert found_in(sites.a, bucket) == {}
 
 
+def test_a_version_whose_retention_was_removed_gets_no_default_at_any_size(sites):
+    bucket = new_bucket(sites.one, sites.two, ObjectLockEnabledForBucket=True)
+    default = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+    sites.two.put_object_lock_configuration(
+        Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": default}
+    )
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": "2100-01-01T00:00:00Z"}
+    sizes = {"small": 1, "large": 2 << 20}
+    for key, size in sizes.items():
+        where = {"Bucket": bucket, "Key": key}
+        sites.one.put_object(**where, Body=bytes(size), **lock)
+        sites.one.put_object_retention(**where, Retention={}, BypassGovernanceRetention=True)
+    replicate(sites.one, bucket, "peer")
+    resync(sites.a, bucket)
+    for key, size in sizes.items():
+        head = sites.two.head_object(Bucket=bucket, Key=key)
+        assert (head["ContentLength"], head.get("ObjectLockMode")) == (size, None)
+
+
 def test_the_default_encryption_of_one_site_is_no_difference(sites):
     bucket = new_bucket(sites.one, sites.two)
     default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
