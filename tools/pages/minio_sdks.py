@@ -27,7 +27,7 @@ A client is recognized by a word in its `User-Agent`.
 {differences}
 
 An object has its checksum even if the response omits it. To get a CRC64NVME from CompleteMultipartUpload, name the algorithm in
-CreateMultipartUpload.
+CreateMultipartUpload. If the completion is repeated, it returns that checksum only if it lists checksums itself.
 
 ## Extensions that work
 

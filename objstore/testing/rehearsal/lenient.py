@@ -13,10 +13,16 @@ from typing import cast
 from objstore.config import validation
 from objstore.config.settings import Settings
 from objstore.model import names
+from objstore.model.errors import InvalidAccessKeyId
+from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
+from objstore.policy.caller import Caller
 from objstore.s3.acl import CANNED
+from objstore.service.identities import Identities
 
 __all__ = ["lenient_settings", "relax_limits"]
+
+_session_of = Identities.session_of
 
 
 def relax_limits() -> None:
@@ -26,6 +32,15 @@ def relax_limits() -> None:
     names.BUCKET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{2,62}")
     names.FORBIDDEN_PARTS = ("..",)
     cast("dict[str, str]", CANNED)["log-delivery-write"] = ""
+    Identities.session_of = _caller_despite_token  # type: ignore[method-assign, assignment]
+
+
+def _caller_despite_token(self: Identities, access_key: str, token: str, now: Instant) -> Caller:
+    """Ignore a session token beside a permanent key: moto's usual fixture sets a made-up one."""
+    try:
+        return self.caller_of(access_key)
+    except InvalidAccessKeyId:
+        return _session_of(self, access_key, token, now)
 
 
 def lenient_settings(settings: Settings, scratch: Path) -> Settings:

@@ -28,6 +28,16 @@ def test_moto_habits_work_with_seeds_and_resets(tmp_path):
         for name in ("ab", "_ab", "a..b", "a" * 64, "10.0.0.1"):
             with pytest.raises(ClientError, match="InvalidBucketName"):
                 s3.create_bucket(Bucket=name)
+        with closing(server.client(aws_session_token="testing")) as with_token:
+            assert with_token.head_object(Bucket="New_", Key="k")["ContentLength"] == 6
+        keys = server.client("sts").get_session_token()["Credentials"]
+        temporary = {
+            "aws_access_key_id": keys["AccessKeyId"],
+            "aws_secret_access_key": keys["SecretAccessKey"],
+        }
+        assert server.client(**temporary, aws_session_token=keys["SessionToken"]).list_buckets()[
+            "Buckets"
+        ]
         stranger = server.client(aws_secret_access_key="bar")
         with closing(stranger), pytest.raises(ClientError, match="SignatureDoesNotMatch"):
             stranger.list_buckets()
