@@ -42,6 +42,7 @@ _CONTENT: Final = {
 """Text that shows that a response is such a configuration, and not an empty one."""
 _MINIO_HOST_ID: Final = re.compile(r"[0-9a-f]{64}")
 """Identifies MinIO behind a proxy that replaces the `Server` header."""
+_AFTER_ALGORITHM: Final = re.compile(rb"(?=<BlockedEncryptionTypes>|</Rule>)")
 _KEY_ID: Final = re.compile(rb"<KMSMasterKeyID>([^<]*)</KMSMasterKeyID>")
 
 
@@ -74,7 +75,13 @@ async def read_document(bucket: RemoteBucket, name: str, retry: Retry) -> Settin
         size, server = (response.headers.get(one, "") for one in (MINIMUM_SIZE_HEADER, "server"))
         if _MINIO_HOST_ID.fullmatch(response.headers.get("x-amz-id-2", "")):
             server = "MinIO"
-        return Setting(response.body, "" if size == MinimumSize.ALL_CLASSES.value else size, server)
+        body = response.body
+        # `server` omits this default. The journal has digests of the form that includes it.
+        if name == "encryption" and b"<BucketKeyEnabled" not in body:
+            body = _AFTER_ALGORITHM.sub(
+                b"<BucketKeyEnabled>false</BucketKeyEnabled>", body, count=1
+            )
+        return Setting(body, "" if size == MinimumSize.ALL_CLASSES.value else size, server)
 
     return await retry(read)
 

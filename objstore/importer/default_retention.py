@@ -1,7 +1,7 @@
 """Protection of imported versions from the destination's default retention, which may be irreversible.
 
-A version without a retention is written with a placeholder: a retention that ended in 1970, which is removed afterwards. The
-default does not apply to such a write, and the destination authorizes it like any other request for a short retention.
+If there is a default, a version without a retention is written with a placeholder: a retention that ended in 1970, which is
+removed afterwards. The default does not apply to such a write, and the destination authorizes it like any other short retention.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from objstore.importer.bucket_settings import read_setting
 from objstore.importer.context import Context
 from objstore.importer.records import ItemError
 from objstore.importer.remote import RemoteBucket
-from objstore.model.merge import Provenance
+from objstore.model.merge import Provenance, Stamps
 from objstore.model.names import VersionId
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
@@ -46,10 +46,9 @@ class RetentionGuard:
         """Return the headers to add to the `others` of a write. Raises `ItemError` if it would get the default."""
         if MODE_HEADER in others:
             return {}
-        if self._bucket.is_locked and await self._is_readable() and await self._may(key, others):
-            if self._has_default:
-                reason = "its default retention does not apply to imported versions, which keep the source's locks"
-                self._context.report.warn_once(self._bucket.name, reason)
+        if await self._is_readable() and self._has_default and await self._may(key, others):
+            reason = "its default retention does not apply to imported versions, which keep the source's locks"
+            self._context.report.warn_once(self._bucket.name, reason)
             return _HEADERS
         await self.require_no_default()
         return {}
@@ -66,7 +65,7 @@ class RetentionGuard:
         await self._context.retry(partial(put, headers=content_md5(body), body=body))
 
     async def require_no_default(self, *, is_cached: bool = True) -> None:
-        """Precedes the commit of a write that has no placeholder, because a bucket can get object lock during a pass."""
+        """Precedes the commit of a write that has no placeholder, because a bucket can get a default during a pass."""
         if not await self._is_readable(is_cached=is_cached):
             if self._bucket.versioning not in ("", "Suspended"):
                 raise ItemError(
@@ -76,7 +75,7 @@ class RetentionGuard:
         elif self._has_default:
             raise ItemError(
                 "it is not copied, because the destination's default retention would lock it; run again with keys "
-                "that have s3:PutObjectRetention without a minimum period, or import into another bucket"
+                "that have s3:PutObjectRetention for any mode and period, or import into another bucket"
             )
 
     async def _is_readable(self, *, is_cached: bool = True) -> bool:
@@ -87,12 +86,17 @@ class RetentionGuard:
         return self._has_default is not None
 
     async def _may(self, key: bytes, others: dict[str, str]) -> bool:
-        """Return whether the placeholder is permitted. An update of a missing version is authorized, but changes nothing."""
-        missing = merge_headers(Provenance(VersionId(str(uuid.uuid4())), self._context.clock.now()))
+        """Return whether the placeholder and its removal are permitted."""
+        now = self._context.clock.now()
+        headers = others | merge_headers(Provenance(VersionId(str(uuid.uuid4())), now))
+        write = MergeEntry(EntryKind.UPDATE, key.decode(), headers | _HEADERS)
+        removal = MergeEntry(EntryKind.UPDATE, key.decode(), headers, stamps=Stamps(retention=now))
+        return await self._is_permitted(write) and await self._is_permitted(removal)
+
+    async def _is_permitted(self, update: MergeEntry) -> bool:
+        """An update of a missing version is authorized, but changes nothing."""
         try:
-            await self._merge(
-                MergeEntry(EntryKind.UPDATE, key.decode(), others | _HEADERS | missing)
-            )
+            await self._merge(update)
         except OutboundError as error:
             if error.code not in ("NoSuchVersion", "AccessDenied"):
                 raise

@@ -11,6 +11,7 @@ import pytest
 from objstore.importer.default_retention import RetentionGuard
 from objstore.importer.records import ItemError
 from objstore.importer.retry import Throttle
+from objstore.testing import S3Server
 from tests.kit.clients.importing import bucket_state, put_parts
 
 SOON = datetime(2090, 1, 1, tzinfo=UTC)
@@ -98,6 +99,29 @@ def test_keys_that_cannot_avoid_the_default_write_nothing(
     assert bucket_state(s3, target) == {}
 
 
+def test_a_policy_that_allows_only_governance_mode_matters_only_with_a_default(
+    server, s3, bucket, target, run_import
+):
+    fill(s3, bucket, "a/")
+    fill(s3, bucket, "b/")
+    s3.create_bucket(Bucket=target, ObjectLockEnabledForBucket=True)
+    statement = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:PutObjectRetention",
+        "Resource": f"arn:aws:s3:::{target}/*",
+        "Condition": {"StringNotEquals": {"s3:object-lock-mode": "GOVERNANCE"}},
+    }
+    s3.put_bucket_policy(
+        Bucket=target, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    )
+    assert run_import(f"{server.endpoint_url}/{bucket}/a/").code == 0
+    lock(s3, target)
+    failures = run_import(f"{server.endpoint_url}/{bucket}/b/").failures
+    assert ["for any mode" in one for one in failures.values()] == [True] * 3
+    assert [one["ObjectLockMode"] for one in bucket_state(s3, target).values()] == [None] * 3
+
+
 @pytest.mark.parametrize("key", ["streamed", "parts"])
 def test_a_default_that_is_set_during_a_transfer_stops_it(
     server, s3, bucket, target, run_import, monkeypatch, key
@@ -113,3 +137,19 @@ def test_a_default_that_is_set_during_a_transfer_stops_it(
     assert bucket_state(s3, target) == {}
     assert run_import(source).code == 0
     assert "ObjectLockMode" not in s3.head_object(Bucket=target, Key=key)
+
+
+def test_a_second_folder_recognizes_the_encryption_that_server_reports(
+    server, s3, bucket, run_import
+):
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    for key in ("a/k", "b/k"):
+        s3.put_object(Bucket=bucket, Key=key)
+    keys = {"access_key": server.access_key, "secret_key": server.secret_key}
+    with S3Server(arguments=["--minio-dialect"], syncs=False, **keys) as destination:
+        for folder in ("a", "b"):
+            outcome = run_import(
+                f"{server.endpoint_url}/{bucket}/{folder}/", to=f"{destination.endpoint_url}/copy"
+            )
+            assert (outcome.code, "encryption" in outcome.output) == (0, False), outcome.output
