@@ -306,12 +306,16 @@ def foreign_directories(directory: Path, *, is_shared: bool) -> dict[Path, bool]
 
     Return a mapping from each one to whether it contains any files. Raises `OSError`.
     """
-    return {
-        entry: _has_files(entry)
-        for entry in sorted(directory.iterdir())
-        if not (entry.name in _IGNORED_NAMES or is_own_name(entry.name))
-        and (_is_bucket_directory(entry) if is_shared else entry.is_dir())
-    }
+    # A shared directory can have many files, and is scanned twice a second.
+    with os.scandir(directory) as entries:
+        names = [one.name for one in entries if not one.is_file(follow_symlinks=False)]
+    found = (
+        directory / name
+        for name in sorted(names)
+        if (not is_shared or is_bucket_name(name))
+        and not (name in _IGNORED_NAMES or is_own_name(name))
+    )
+    return {entry: _has_files(entry) for entry in found if os.path.isdir(entry)}  # noqa: PTH112 - never raises
 
 
 def misnamed_directories(directory: Path) -> Iterator[Path]:
