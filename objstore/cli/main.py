@@ -19,6 +19,7 @@ import click
 
 from objstore import __version__, machine
 from objstore.cli.errors import print_startup_error
+from objstore.cli.go_flags import leading_options
 from objstore.cli.options import PATH, config_option
 from objstore.cli.output import echo
 from objstore.config.setting_table import Kind, SettingRow
@@ -147,10 +148,11 @@ class Commands(click.Group):
     """A command group that imports each command on first use, and accepts the options of `server` before that word."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
-        if "server" in arguments and arguments[0].startswith("-"):
-            from objstore.cli.server import command_first  # noqa: PLC0415 - see the module docstring
-
-            arguments = command_first(arguments)
+        may_be_server = "server" in arguments and arguments[0].startswith("-")
+        if may_be_server and (server := self.get_command(context, "server")):
+            options, rest = leading_options(server, arguments)
+            if rest[:1] == ["server"]:
+                arguments = ["server", *options, *rest[1:]]
         return super().parse_args(context, arguments)
 
     def list_commands(self, _context: click.Context) -> list[str]:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from objstore.cli.go_flags import leading_options
 from objstore.cli.main import prepare_start, run_node
 from objstore.cli.options import PATH
 from objstore.config.addresses import Address, parse_address
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from objstore.observability.health import Readiness
     from objstore.server.node import Node
 
-__all__ = ["Translation", "command_first", "open_translated", "server", "translate"]
+__all__ = ["Translation", "open_translated", "server", "translate"]
 
 _STAND_IN = "objstore runs in place of MinIO Object Storage Server"
 _HELP = """Serve S3 with MinIO's command line, MINIO_* variables and defaults.
@@ -70,34 +71,9 @@ class _Command(click.Command):
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         words, rest = list[str](), [*MinioVariables(os.environ).words("MINIO_OPTS"), *arguments]
         while rest and rest[0] != "--":
-            options, rest = _leading_options(rest)
+            options, rest = leading_options(self, rest)
             words, rest = (words + options, rest) if options else (words + rest[:1], rest[1:])
         return super().parse_args(context, words + rest)
-
-
-def command_first(arguments: list[str]) -> list[str]:
-    """Move `server` to the front if only its options precede it, as MinIO allows. Otherwise change nothing."""
-    options, rest = _leading_options(arguments)
-    return ["server", *options, *rest[1:]] if rest[:1] == ["server"] else arguments
-
-
-def _leading_options(arguments: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Split off the options of `server` at the front. Go's forms `-address` and `--quiet=true` become the usual ones."""
-    known = (one for one in server.params if isinstance(one, click.Option))
-    is_flag = {name: one.is_flag for one in known for name in one.opts}
-    options, rest = list[str](), list(arguments)
-    while rest:
-        name, has_value, value = rest[0].partition("=")
-        name = f"-{name}" if name.startswith("-") and name not in is_flag else name
-        if name not in is_flag or (is_flag[name] and has_value and value not in {"true", "false"}):
-            break
-        del rest[0]
-        if not is_flag[name]:
-            options += [name, value] if has_value else [name, *rest[:1]]
-            rest = rest if has_value else rest[1:]
-        elif value != "false":
-            options.append(name)
-    return options, rest
 
 
 @click.command(cls=_Command, help=_HELP, short_help="Serve S3 as a replacement for `minio server`.")

@@ -32,7 +32,7 @@ def relax_limits() -> None:
     names.BUCKET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{2,62}")
     names.FORBIDDEN_PARTS = ("..",)
     cast("dict[str, str]", CANNED)["log-delivery-write"] = ""
-    Identities.session_of = _caller_despite_token  # type: ignore[method-assign, assignment]
+    Identities.session_of = _caller_despite_token  # type: ignore[method-assign]
 
 
 def _caller_despite_token(self: Identities, access_key: str, token: str, now: Instant) -> Caller:

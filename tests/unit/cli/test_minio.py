@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from objstore import __version__
 from objstore.cli.main import cli
-from objstore.cli.server import command_first, server
+from objstore.cli.server import server
 from objstore.testing.raw_client import RawCall, RawClient
 
 PROGRAM = Path(sys.executable).with_name("objstore-node")
@@ -40,10 +40,11 @@ def install(monkeypatch):
         ("server q S -- -address", {"quiet": False, "volumes": ("q", "S", "-address")}),
     ],
 )
-def test_options_stand_on_either_side_of_the_command(line, wanted):
-    command, *arguments = command_first(line.split())
-    assert command == "server"
-    assert server.make_context(command, arguments).params.items() >= wanted.items()
+def test_options_stand_on_either_side_of_the_command(line, wanted, monkeypatch):
+    given = {}
+    monkeypatch.setattr(server, "callback", given.update)
+    assert CliRunner().invoke(cli, line.split()).exit_code == 0
+    assert given.items() >= wanted.items()
 
 
 @pytest.mark.parametrize("line", ["-S server d", "--ftp server d", "-q check server", "server -S"])
