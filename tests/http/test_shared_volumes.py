@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from contextlib import asynccontextmanager
 
@@ -16,6 +17,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.observability.health import Readiness
 from objstore.storage.layout import IDENTITY_NAME, is_own_name, read_identity
 from tests.http.conftest import Clock, Web
+from tests.kit.waiting import until
 
 BODY = bytes(range(256)) * 1024
 
@@ -60,6 +62,10 @@ def test_other_entries_survive_formatting_and_a_drive_replacement(tmp_path):
             assert b"<Name>" not in (await web.ask("GET", "/")).body
             await web.ask("PUT", "/box")
             assert (await web.ask("PUT", "/box/key", body=BODY)).status == 200
+            await until(  # A new store's followers get their replicas in the background.
+                lambda: asyncio.to_thread(check_store, volumes),
+                accept=lambda result: result.is_whole and not result.findings,
+            )
 
     async def read():
         async with server(volumes) as web:
@@ -74,9 +80,8 @@ def test_other_entries_survive_formatting_and_a_drive_replacement(tmp_path):
     assert check_directory(watched) is DriveState.BLANK
     anyio.run(read)
     assert (volumes[1] / IDENTITY_NAME).exists()
-    assert [
-        *map(entries, volumes)
-    ] == before  # Also fails for a new file that `is_own_name` does not know.
+    # This also fails for a new file that `is_own_name` does not know.
+    assert [*map(entries, volumes)] == before
 
 
 @pytest.mark.parametrize(
