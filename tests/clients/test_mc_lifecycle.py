@@ -39,7 +39,7 @@ def test_mc_manages_rules(tmp_path):
         assert "Expiration" in mc("stat s/box/k")
 
         all_versions = "ilm rule add --expire-days 1 --expire-all-object-versions s/box"
-        assert "ExpiredObjectAllVersions is not supported" in mc(all_versions, fails=True)
+        assert "extension ExpiredObjectAllVersions" in mc(all_versions, fails=True)
         tier = "ilm rule add --transition-days 1 --transition-tier WARM s/box"
         assert "Remote tiers are not supported" in mc(tier, fails=True)
 

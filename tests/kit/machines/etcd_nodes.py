@@ -7,7 +7,7 @@ import os
 import shutil
 import signal
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -128,7 +128,8 @@ class EtcdNodes:
         if member is None or task is None:
             return
         if member.pid:
-            os.kill(member.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # A removed member exits by itself.
+                os.kill(member.pid, signal.SIGKILL)
         task.cancel()
         await asyncio.wait([task])
 
