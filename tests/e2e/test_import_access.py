@@ -176,7 +176,7 @@ async def compare(servers, directory):
                 caller, probe = rng.choice(CALLERS), random_probe(rng)
                 verdicts = await old.allows(caller, probe), await new.allows(caller, probe)
                 counts[verdicts] += 1
-                if verdicts == (False, True) and not probe.may_differ_under(world):
+                if verdicts == (False, True):
                     widened.append(
                         f"OBJSTORE_SEED={seed}: {caller!r} may {probe} in {json.dumps(world)}"
                     )
