@@ -45,8 +45,9 @@ These work under `server` and `serve`.
 
 ## Extensions that get 501
 
-The server responds with `501 NotImplemented` and the name of the extension, and changes nothing. A header or element that is
-empty or `false` asks for nothing, and is accepted.
+The server responds with `501 NotImplemented` and the name of the extension, and changes nothing. It accepts a switch that is
+off, such as `x-minio-extract: false` or `<ExcludeFolders>false</ExcludeFolders>`, and `x-minio-source-proxy-request`, because it
+never forwards a read to another site.
 
 | Feature | How a request names it | Notes |
 |---|---|---|
