@@ -44,7 +44,7 @@ class Request:
 
     @property
     def storage_config(self) -> dict[str, str]:
-        return storage_config(self.endpoint, self.files.bucket.region)
+        return storage_config(self.files, self.endpoint)
 
     @property
     def wants_credentials(self) -> bool:

@@ -16,24 +16,25 @@ from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.names import location_of
 from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.s3.auth_context import HEAD_TARGET
 
 __all__ = ["storage_config", "vend"]
 
-_LISTINGS: Final = ("s3:ListBucket", "s3:ListBucketVersions")
-_ACTIONS: Final = (
-    *("s3:GetObject", "s3:GetObjectVersion", "s3:PutObject", "s3:DeleteObject", *_LISTINGS),
-    *("s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"),
-)
-"""Reading a bucket snapshot needs the actions on versions."""
+_LISTINGS: Final = ("s3:ListBucket", "s3:ListBucketVersions", "s3:ListBucketMultipartUploads")
+_PROBES: Final = ("s3:GetBucketLocation", "s3:GetBucketVersioning")
 
 
-def storage_config(endpoint: str, region: str) -> dict[str, str]:
-    """Return the properties with which a client reaches this store. Clients differ in the name of the region."""
+def storage_config(files: BucketFiles, endpoint: str) -> dict[str, str]:
+    """Return the properties with which a client reaches this store. Clients differ in the name of the region.
+
+    ClickHouse finds a table's metadata file only if the endpoint ends with a slash, which other clients may not expect.
+    """
+    is_clickhouse = dict(files.scope["headers"]).get(b"user-agent", b"").startswith(b"ClickHouse")
     return {
-        "s3.endpoint": endpoint,
+        "s3.endpoint": f"{endpoint}/" if is_clickhouse else endpoint,
         "s3.path-style-access": "true",
-        "s3.region": region,
-        "client.region": region,
+        "s3.region": files.bucket.region,
+        "client.region": files.bucket.region,
     }
 
 
@@ -60,16 +61,19 @@ def vend(
 def _denials(files: BucketFiles, locations: Sequence[str]) -> str:
     name = files.bucket.name
     # A restore can bring back a catalog object that was written while the bucket was not a warehouse.
-    patterns = [f"{location_of(name, files.uri(location))}/*" for location in locations]
+    folders = [location_of(name, files.uri(location)) for location in locations]
+    patterns = [f"{folder}/*" for folder in folders]
     bucket = f"arn:aws:s3:::{name}"
+    inside = [bucket, *(f"{bucket}/{one}" for one in patterns)]
+    # Without its slash, the folder's name is also a prefix of its neighbors' keys, so it cannot be listed.
+    elsewhere = {"StringNotLike": {"s3:prefix": patterns}}
+    # File systems send HEAD for the bucket and for the folder. That needs s3:ListBucket, but returns no keys.
+    unless_probe = {"StringNotEquals": {HEAD_TARGET: [f"{name}/", f"{name}/{folders[0]}"]}}
     statements: list[Json] = [
-        {"NotAction": _ACTIONS, "Resource": "*"},
-        {"Action": "*", "NotResource": [bucket, *(f"{bucket}/{one}" for one in patterns)]},
-        {
-            "Action": _LISTINGS,
-            "Resource": "*",
-            "Condition": {"StringNotLike": {"s3:prefix": patterns}},
-        },
+        {"NotAction": "s3:*", "Resource": "*"},
+        {"Action": "*", "NotResource": inside, "Condition": unless_probe},
+        {"NotAction": (*_LISTINGS, *_PROBES), "Resource": bucket},
+        {"Action": _LISTINGS, "Resource": "*", "Condition": elsewhere | unless_probe},
     ]
     policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Deny"} | s for s in statements]}
     return json.dumps(policy, separators=(",", ":"), ensure_ascii=False)

@@ -30,6 +30,7 @@ from objstore.s3.signature import Mechanism
 from objstore.s3.signature.timestamps import parse_basic
 
 __all__ = [
+    "HEAD_TARGET",
     "AuthorizationContext",
     "Fact",
     "FactAway",
@@ -40,6 +41,8 @@ __all__ = [
 ]
 
 
+HEAD_TARGET: Final = "objstore:headtarget"
+"""A condition key with `BUCKET/KEY` of a HEAD request, for vended credentials. Clients cannot save a policy with it."""
 _SERVICE: Final = Scope.SERVICE
 
 
@@ -118,7 +121,7 @@ class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
         if name == "s3:prefix" and self.prefix is not None:
             return (self.prefix,)
         if name != "s3:versionid" and not is_carried_by(name, self.operation.action.lower()):
-            return None
+            return _head_target(self.request) if name == HEAD_TARGET else None
         read = _FACTS.get(name)
         if read is not None:
             value = read(self)
@@ -180,6 +183,11 @@ def resource_of(asked: AuthorizationContext) -> str:
 def _header(asked: AuthorizationContext, name: str) -> tuple[str, ...] | None:
     value = asked.request.headers.get(name)
     return None if value is None else (value,)
+
+
+def _head_target(request: S3Request) -> tuple[str, ...] | None:
+    key = (request.key or b"").decode("utf-8", "replace")
+    return (f"{request.bucket}/{key}",) if request.method == "HEAD" else None
 
 
 def _payload_hash(asked: AuthorizationContext) -> str | None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 from unittest import mock
+from urllib.parse import parse_qsl
 
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -17,6 +19,7 @@ from tests.kit.clients.iam import HOST, ROOT, Iam, Session
 from tests.kit.clients.iceberg import (
     CATALOG_KEY,
     SCHEMA,
+    VENDED,
     IcebergClient,
     appending,
     s3_with,
@@ -159,6 +162,77 @@ def test_vended_credentials_reach_one_table(run):
         assert (await s3_with(web, keys, "GET", earlier)).code == "ExpiredToken"
 
     run(story)
+
+
+def test_vended_credentials_serve_writers_and_file_systems(run):
+    async def story(web):
+        client = await IcebergClient.of_new_warehouse(web)
+        versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        await web.ask("PUT", "/box", [("versioning", "")], body=versioning)
+        await web.ask("PUT", "/other")
+        *keys, token = vended_keys(await client.create("db.t", location="s3://box/db/t"))
+
+        async def send(method, target, body=b"", **named):
+            path, _, query = target.partition("?")
+            headers = [(f"x-amz-{name.replace('_', '-')}", v) for name, v in named.items()]
+            headers += [("x-amz-security-token", token), ("content-md5", md5(body))]
+            pairs = parse_qsl(query, keep_blank_values=True)
+            return await web.as_user(*keys).ask(method, path, pairs, headers, body=body)
+
+        for key, status in (("db/t/a", 200), ("db/t", 403), ("db/t2/a", 403)):
+            path = f"/box/{key}"
+            await web.ask("PUT", path, body=b"other")
+            for method, query, headers in (
+                ("PUT", "", {"tagging": "a=b", "acl": "bucket-owner-full-control"}),
+                ("PUT", "", {"server_side_encryption": "AES256"}),
+                ("POST", "?uploads", {"tagging": "a=b"}),
+                ("GET", "?tagging", {}),
+                ("GET", "?acl", {}),
+                ("GET", "?attributes", {"object_attributes": "ETag"}),
+            ):
+                assert (await send(method, path + query, **headers)).status == status, (key, query)
+            assert (await send("PUT", "/box/db/t/copy", copy_source=path)).status == status
+            batch = f"<Delete><Object><Key>{key}</Key></Object></Delete>".encode()
+            assert (b"<Deleted>" in (await send("POST", "/box?delete", batch)).body) == (
+                status == 200
+            )
+            await web.ask("DELETE", path)
+        for method, target, status in (
+            ("HEAD", "/box", 200),
+            ("HEAD", "/box/db/t", 404),
+            ("HEAD", "/box/db/t2", 403),
+            ("HEAD", "/box/db", 403),
+            ("HEAD", "/other", 403),
+            ("HEAD", "/other/db/t", 403),
+            ("GET", "/box/db/t", 403),
+            ("GET", "/box?location", 200),
+            ("GET", "/box?versioning", 200),
+            ("GET", "/box?uploads&prefix=db/t/", 200),
+            ("GET", "/box?uploads", 403),
+            ("GET", "/box?list-type=2&prefix=db/t&delimiter=/", 403),
+            ("GET", "/box?policy", 403),
+            ("GET", "/box?acl", 403),
+            ("DELETE", "/box?lifecycle", 403),
+            ("GET", "/_/api/v1/warehouses/box", 403),
+        ):
+            assert (await send(method, target)).status == status, target
+
+    run(story)
+
+
+def test_only_clickhouse_gets_an_endpoint_with_a_slash(run):
+    async def story(web):
+        client = await IcebergClient.of_new_warehouse(web)
+        await client.create("db.t")
+        for agent, end in (("ClickHouse/26.11", "/"), ("PyIceberg/0.12.0", "")):
+            loaded = await client.ok("GET", T, b"", (*VENDED, ("user-agent", agent)))
+            assert loaded["config"]["s3.endpoint"] == f"https://s3.example{end}"
+
+    run(story)
+
+
+def md5(body):
+    return base64.b64encode(hashlib.md5(body).digest()).decode()
 
 
 def test_vended_credentials_keep_every_limit_of_the_caller(run, monkeypatch):
