@@ -14,13 +14,16 @@ from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import read_body
 from objstore.api.respond import Send, send_reply
+from objstore.cluster.control.store import ControlStore
 from objstore.iam.directory import Directory
 from objstore.iam.sessions import Sessions
 from objstore.iceberg.authentication import Authentication, UnsupportedGrant, parse_form
+from objstore.iceberg.cors import CatalogCors, is_granted, warehouse_in
 from objstore.iceberg.documents import BODY_BYTES_MAX, Json
 from objstore.iceberg.errors import (
     BadRequest,
     CatalogError,
+    Forbidden,
     NoSuchWarehouse,
     NotAuthorized,
     translated,
@@ -49,6 +52,7 @@ class CatalogParts:
 
     edge: Edge
     pipeline: Pipeline
+    control: ControlStore
     directory: Directory
     sessions: Sessions
     configurations: ConfigurationService
@@ -85,21 +89,29 @@ class IcebergApi:
         self._parts = parts
         public_host = urlsplit(parts.public_url).netloc
         self._authentication = Authentication(parts.edge, parts.directory, public_host)
+        self._cors = CatalogCors(parts.edge, parts.control)
         self._handlers = Handlers(parts.sessions)
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         edge = self._parts.edge
         started_s, name = edge.clock.monotonic_s(), "Unknown"
         exchange = _Exchange(scope, receive, self._parts.pipeline.next_request_id())
+        envelope = [(b"x-amz-request-id", exchange.request_id.encode())]
         try:
-            exchange.target = target = resolve(scope["method"], scope["raw_path"])
-            name = target.route.name
-            audit.note_operation("iceberg", name)
-            document = await self._serve(exchange, target)
-            reply = Reply(204, [], b"") if document is None else _reply(200, document)
+            envelope += await self._cors.headers(scope)
+            if scope["method"] == "OPTIONS" and exchange.header(b"access-control-request-method"):
+                name = "IcebergPreflight"
+                denial = Forbidden("No CORS rule of the warehouse allows this request.")
+                is_allowed = is_granted(envelope)
+                reply = Reply(200, [], b"") if is_allowed else self._failure(exchange, name, denial)
+            else:
+                exchange.target = target = resolve(scope["method"], scope["raw_path"])
+                name = target.route.name
+                audit.note_operation("iceberg", name)
+                document = await self._serve(exchange, target)
+                reply = Reply(204, [], b"") if document is None else _reply(200, document)
         except Exception as error:  # noqa: BLE001 - turned into a response, as the pipeline does
             reply = self._failure(exchange, name, error)
-        envelope = [(b"x-amz-request-id", exchange.request_id.encode())]
         sent = await send_reply(send, reply, envelope, is_head=scope["method"] == "HEAD")
         edge.observer.request_done(
             name,
@@ -129,7 +141,7 @@ class IcebergApi:
     async def _request(self, exchange: _Exchange, target: Target, caller: Caller) -> Request:
         parts, scope = self._parts, exchange.scope
         query = parse_form(scope["query_string"])
-        name = target.bucket or query.get("warehouse", "").removeprefix("s3://").rstrip("/")
+        name = target.bucket or warehouse_in(query)
         if not name:
             raise BadRequest("Set the client's property `warehouse` to the name of a bucket.")
         if exchange.header(SNAPSHOT_VERSION.encode()):

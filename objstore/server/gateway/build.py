@@ -127,6 +127,7 @@ class Gateway(Struct, frozen=True):
         parts = CatalogParts(
             edge=self.edge,
             pipeline=self.pipeline,
+            control=self.parts.control,
             directory=self.directory,
             sessions=Sessions(self.directory.sealer, self.directory, self.identities.caller_of),
             configurations=self.services.configurations,
