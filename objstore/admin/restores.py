@@ -38,7 +38,7 @@ from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import SnapshotRegistry, view_of
 from objstore.tasks import shielded
 
-__all__ = ["RestoreViews"]
+__all__ = ["Restore", "RestoreViews", "requester_of", "require_no_conflict", "shown_restore"]
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -239,22 +239,16 @@ class RestoreViews:
             raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
         _require_listing(principal, bucket, prefix)
         if prefix and is_warehouse(bucket):
-            message = "Restore a warehouse without a prefix, so that its catalog and its files stay consistent."
+            message = (
+                "A warehouse is restored without a prefix, so that its catalog and its files stay consistent. For one table, run "
+                f"`objstore-node warehouse rollback {bucket.name} NAMESPACE.TABLE --snapshot NAME`."
+            )
             raise ConsoleError(409, "InvalidBucketState", message)
         if first := await self._repeated(principal, bucket, request):
-            return _shown(first)
+            return shown_restore(first)
         snapshot = await self._snapshot(principal, bucket, request)
-        now, scope = principal.now, principal.scope
+        now, requester = principal.now, requester_of(principal)
         at = created_at(snapshot) if snapshot else _parse_time(request.at, now)
-        requester = Requester(
-            principal.caller.arn,
-            principal.caller.identity.access_key,
-            principal.session_token,
-            principal.to_iam().origin.peer,
-            scope["scheme"],
-            scope.get("tls_version", ""),
-            tuple(client_headers(scope)),
-        )
         is_exact = not snapshot and await self._is_exact(bucket, request, at, now)
         restore_id, digest = self._ids.data(now).hex(), _token_digest(principal, request)
         restore_id = restore_id[: len(restore_id) - len(digest)] + digest
@@ -269,10 +263,10 @@ class RestoreViews:
         await self._features.require(SNAPSHOTS if snapshot else POINT_IN_TIME_RESTORE)
         async with self._starting:
             if first := await self._repeated(principal, bucket, request):
-                return _shown(first)
-            await self._require_no_conflict(run)
+                return shown_restore(first)
+            await require_no_conflict(self._records, run)
             await shielded(self._add(run, bucket))
-        return _shown(run)
+        return shown_restore(run)
 
     async def _repeated(
         self, principal: AdminPrincipal, bucket: BucketRecord, request: NewRestore
@@ -334,23 +328,6 @@ class RestoreViews:
             message += " To use only the versions that still exist, allow an incomplete restore."
         raise ConsoleError(409, "TimeNotCovered", message)
 
-    async def _require_no_conflict(self, new: RestoreRun) -> None:
-        runs = [run for run, _ in await self._records.running() if run.ended is None]
-        if sum(run.requester.arn == new.requester.arn for run in runs) >= _RUNNING_PER_REQUESTER:
-            message = f"You have {_RUNNING_PER_REQUESTER} running restores. Wait for one to end."
-            raise ConsoleError(409, "RestoreInProgress", message)
-        for run in runs:
-            overlaps = run.prefix.startswith(new.prefix) or new.prefix.startswith(run.prefix)
-            if (
-                overlaps
-                and run.bucket_id == new.bucket_id
-                and not (run.is_dry_run or new.is_dry_run)
-            ):
-                message = f"Restore {run.id} is changing the same keys. Wait for it or cancel it."
-                if run.is_cancel_requested:
-                    message = f"Restore {run.id} is being cancelled. Try again when it has ended."
-                raise ConsoleError(409, "RestoreInProgress", message)
-
     async def _list(self, principal: AdminPrincipal, request: RestoreBucket) -> Restores:
         bucket, shown = await find_bucket(self._registry, request.bucket), []
         for run in await self._records.of_bucket(bucket):
@@ -358,12 +335,12 @@ class RestoreViews:
                 _require_listing(principal, bucket, run.prefix)
             except ConsoleError:
                 continue
-            shown.append(msgspec.structs.replace(_shown(run), changes=[], failures=[]))
+            shown.append(msgspec.structs.replace(shown_restore(run), changes=[], failures=[]))
         return Restores(shown)
 
     async def _get(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
         bucket = await find_bucket(self._registry, request.bucket)
-        return _shown(await self._run(principal, bucket, request.id))
+        return shown_restore(await self._run(principal, bucket, request.id))
 
     async def _cancel(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
         bucket = await find_bucket(self._registry, request.bucket)
@@ -371,7 +348,7 @@ class RestoreViews:
         if run.requester.arn != principal.caller.arn:
             principal.require("PutBucketVersioning", bucket)
         await self._records.request_cancel(run.id)
-        return _shown(run)
+        return shown_restore(run)
 
     async def _run(self, principal: AdminPrincipal, bucket: BucketRecord, name: str) -> RestoreRun:
         runs = await self._records.of_bucket(bucket, name) if name.isalnum() else ()
@@ -423,6 +400,33 @@ class RestoreViews:
         )
 
 
+def requester_of(principal: AdminPrincipal) -> Requester:
+    scope = principal.scope
+    return Requester(
+        principal.caller.arn,
+        principal.caller.identity.access_key,
+        principal.session_token,
+        principal.to_iam().origin.peer,
+        scope["scheme"],
+        scope.get("tls_version", ""),
+        tuple(client_headers(scope)),
+    )
+
+
+async def require_no_conflict(records: RestoreRecords, new: RestoreRun) -> None:
+    runs = [run for run, _ in await records.running() if run.ended is None]
+    if sum(run.requester.arn == new.requester.arn for run in runs) >= _RUNNING_PER_REQUESTER:
+        message = f"You have {_RUNNING_PER_REQUESTER} running restores. Wait for one to end."
+        raise ConsoleError(409, "RestoreInProgress", message)
+    for run in runs:
+        overlaps = run.prefix.startswith(new.prefix) or new.prefix.startswith(run.prefix)
+        if overlaps and run.bucket_id == new.bucket_id and not (run.is_dry_run or new.is_dry_run):
+            message = f"Restore {run.id} is changing the same keys. Wait for it or cancel it."
+            if run.is_cancel_requested:
+                message = f"Restore {run.id} is being cancelled. Try again when it has ended."
+            raise ConsoleError(409, "RestoreInProgress", message)
+
+
 def _token_digest(principal: AdminPrincipal, request: NewRestore) -> str:
     """Return the last 16 digits of the ID of a restore with a client token, or "" without one."""
     identity = msgspec.json.encode([principal.caller.arn, request])
@@ -450,7 +454,7 @@ def _time_text(at: Instant) -> str:
     return (_EPOCH + at * _MILLISECOND).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _shown(run: RestoreRun) -> Restore:
+def shown_restore(run: RestoreRun) -> Restore:
     done, (phase, position) = run.progress, run.cursor
     return Restore(
         id=run.id,

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import stat
+import sys
 from collections.abc import Iterable
 
 import click
@@ -10,7 +13,14 @@ import click
 from objstore.config.text import printable
 from objstore.model.sizes import format_size
 
-__all__ = ["echo", "echo_json", "echo_response", "format_size", "space_line"]
+__all__ = [
+    "echo",
+    "echo_json",
+    "echo_response",
+    "format_size",
+    "restrict_output_file",
+    "space_line",
+]
 
 
 def echo(line: str, *, err: bool = False) -> None:
@@ -32,6 +42,20 @@ def echo_response(response: object, lines: Iterable[str], *, is_json: bool) -> N
         return
     for line in lines:
         echo(line)
+
+
+def restrict_output_file() -> bool:
+    """Return whether standard output is redirected to a file, and make that file readable only by its owner."""
+    try:
+        output = sys.stdout.fileno()
+        if is_file := stat.S_ISREG(os.fstat(output).st_mode):
+            os.fchmod(output, 0o600)
+    except PermissionError:
+        echo("The output file belongs to another user, so it cannot be made private.", err=True)
+        return True
+    except OSError:  # no descriptor
+        return False
+    return is_file
 
 
 def space_line(logical_bytes: int, physical_bytes: int, *, is_physical_partial: bool) -> str:

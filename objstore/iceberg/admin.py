@@ -20,6 +20,7 @@ from objstore.iceberg.errors import CatalogError
 from objstore.iceberg.files import BucketFiles, ObjectServices
 from objstore.iceberg.metadata import INSTALL_HINT
 from objstore.iceberg.names import SEPARATOR, TableName, checked_namespace, folder_of
+from objstore.iceberg.rollback import NewTableRollback, Rollbacks, TableRollback
 from objstore.iceberg.routes import ROOT
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import Tables
@@ -75,7 +76,7 @@ class WarehouseStatus(Struct, frozen=True, kw_only=True):
     uri: str
     credential_seconds: int
     clients: dict[str, str]
-    """The settings for `pyiceberg`, `duckdb` and `spark`, with the placeholders ACCESS_KEY and SECRET_KEY."""
+    """The settings for each client, such as `pyiceberg`, with the placeholders ACCESS_KEY and SECRET_KEY."""
     namespaces: list[WarehouseNamespace]
     unfinished_purges: list[str]
     """The locations of dropped tables whose files have not all been deleted."""
@@ -102,11 +103,13 @@ class WarehousesApi:
         configurations: ConfigurationService,
         objects: ObjectServices,
         endpoint_of: Callable[[Scope], str],
+        rollbacks: Rollbacks,
     ) -> None:
         self._registry = registry
         self._configurations = configurations
         self._objects = objects
         self._endpoint_of = endpoint_of
+        self._rollbacks = rollbacks
         self._store = CatalogStore()
 
     def operations(self) -> Iterator[Operation]:
@@ -149,6 +152,14 @@ class WarehousesApi:
             serve=partial(_translating, self._table),
             takes=WarehouseTableNamed,
             gives=TableDescription,
+        )
+        yield Operation(
+            method="POST",
+            path=f"{one}/rollback",
+            meaning="Start or continue the rollback of one Iceberg table to a bucket snapshot.",
+            serve=partial(_translating, self._roll_back),
+            takes=NewTableRollback,
+            gives=TableRollback,
         )
 
     async def _list(self, principal: AdminPrincipal, _: object) -> Warehouses:
@@ -214,6 +225,12 @@ class WarehousesApi:
         table, document = await Tables(self._store).load(files, name)
         return await asyncio.to_thread(describe, document, files.uri(table.metadata))
 
+    async def _roll_back(
+        self, principal: AdminPrincipal, request: NewTableRollback
+    ) -> TableRollback:
+        files, _ = await self._warehouse(principal, WarehouseNamed(request.bucket))
+        return await self._rollbacks.advance(principal, files, request)
+
     async def _status(self, files: BucketFiles, warehouse: Warehouse) -> WarehouseStatus:
         state, bucket = await self._store.read(files), files.bucket
         uri = self._endpoint_of(files.scope) + ROOT
@@ -223,7 +240,7 @@ class WarehousesApi:
             partitions=bucket.spread,
             uri=uri,
             credential_seconds=warehouse.credential_s,
-            clients=client_settings(uri, bucket.name),
+            clients=client_settings(uri, bucket.name, bucket.region),
             namespaces=[
                 WarehouseNamespace(levels, sorted(state.namespace(levels).tables))
                 for levels in sorted(state.all_namespaces())

@@ -1,4 +1,4 @@
-"""The settings with which PyIceberg, DuckDB and Spark use a warehouse, as the command line and the console show them."""
+"""The settings with which query engines use a warehouse, as the command line and the console show them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SPARK_PACKAGES: Final = (
 )
 
 
-def client_settings(uri: str, bucket: str) -> dict[str, str]:
+def client_settings(uri: str, bucket: str, region: str = "us-east-1") -> dict[str, str]:
     """Return a text for each client, with the placeholders ACCESS_KEY and SECRET_KEY."""
     name = "".join(c if c.isalnum() else "_" for c in bucket)
     name = name if name[0].isalpha() else f"w_{name}"
@@ -30,6 +30,22 @@ def client_settings(uri: str, bucket: str) -> dict[str, str]:
         catalog: "org.apache.iceberg.spark.SparkCatalog",
         **{f"{catalog}.{key}": value for key, value in properties.items()},
     }
+    endpoint = uri.rpartition("/")[0]
+    trino = {
+        "connector.name": "iceberg",
+        "iceberg.catalog.type": "rest",
+        "iceberg.rest-catalog.uri": uri,
+        "iceberg.rest-catalog.warehouse": bucket,
+        "iceberg.rest-catalog.security": "OAUTH2",
+        "iceberg.rest-catalog.oauth2.credential": properties["credential"],
+        "iceberg.rest-catalog.oauth2.server-uri": tokens,
+        "iceberg.rest-catalog.vended-credentials-enabled": "true",
+        "iceberg.rest-catalog.nested-namespace-enabled": "true",
+        "fs.s3.enabled": "true",
+        "s3.endpoint": endpoint,
+        "s3.region": region,
+        "s3.path-style-access": "true",
+    }
     return {
         "pyiceberg": f"catalog:\n  {name}:\n"
         + "\n".join(f'    {key}: "{value}"' for key, value in properties.items()),
@@ -38,4 +54,5 @@ def client_settings(uri: str, bucket: str) -> dict[str, str]:
         f"ATTACH '{bucket}' AS \"{name}\" (TYPE iceberg, ENDPOINT '{uri}', SECRET '{name}');",
         "spark": f"spark-sql --packages {','.join(SPARK_PACKAGES)}"
         + "".join(f" \\\n    --conf {key}={value}" for key, value in spark.items()),
+        "trino": "\n".join(f"{key}={value}" for key, value in trino.items()),
     }

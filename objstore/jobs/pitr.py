@@ -312,7 +312,7 @@ class RestoreJob(Job):
             if isinstance(outcome, _Copy):
                 self.parts.capacity.add(plan.demand, **outcome._asdict())
             elif plan.phase is Phase.COPY and _is_deleted_last(history):
-                plan.deletions += 1
+                plan.deletions += not run.rollback
             elif plan.phase is Phase.COPY:
                 plan.has_failed_copy |= self._record(run, history.key, outcome)
                 # The newer files of a warehouse must stay if its catalog still refers to them.

@@ -38,6 +38,7 @@ __all__ = [
     "SNAPSHOTS",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
+    "TABLE_ROLLBACKS",
     "TARGET_GRANTS",
     "TWO_LOSSES",
     "Feature",
@@ -175,7 +176,11 @@ DATA_GOALS: Final = Feature(
 )
 """Also the mark in `Extent.misplaced`."""
 
+TABLE_ROLLBACKS: Final = Feature("table rollbacks", 4, ())
+"""An older coordinator would delete the newer files of the table (`RestoreRun.rollback`)."""
+
 FEATURES: Final = (
+    TABLE_ROLLBACKS,
     DATA_GOALS,
     FROZEN_CLASSES,
     SHARED_CHARGES,

@@ -106,6 +106,8 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                 body = asked if path == "/shares" and method == "post" else {}
                 body = {"bucket": "box"} if path == "/lifecycle-preview" else body
                 body = {"bucket": "box", "id": "a"} if path == "/inventories/run" else body
+                if path.endswith("/rollback"):
+                    body = {"namespace": "a", "name": "b", "snapshot": "c"}
                 if method == "put" and "snapshot-schedules" in path:
                     body = {"every_seconds": 60, "keep": 1}
                 status, answer = await eve.api(method.upper(), name, body or b"", **query)

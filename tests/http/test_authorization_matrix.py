@@ -112,6 +112,7 @@ async def call_everything(root, caller, named):
     queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories")}
     queries |= {name: {"bucket": "box"} for name in ("restores", "restores/{id}", "restore-window")}
     queries["warehouses/{bucket}/table"] = {"namespace": "a", "name": "b"}
+    documents["warehouses/{bucket}/rollback"] = {"namespace": "a", "name": "b", "snapshot": "c"}
     documents["restores"] = {"bucket": "box", "at": "2020-01-01T00:00:00Z"}
     documents["restore-window"] = {"bucket": "box", "seconds": 0}
     documents["inventories/run"] = {"bucket": "box", "id": "daily"}

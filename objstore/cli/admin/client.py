@@ -26,7 +26,7 @@ from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.clock import SystemClock
 from objstore.config.root_keys import RootKeys, stored_root_keys
-from objstore.config.settings import ClusterSettings, Settings
+from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
 from objstore.model.errors import DriveUnavailable
@@ -197,6 +197,15 @@ class AdminClient:
         self._start_job = start_job
         self.has_store_open = start_job is not None
         """Whether this process opened the store itself, because no server runs."""
+
+    def signed_with(self, access_key: str, secret_key: str) -> AdminClient:
+        keys = replace(self._keys, access_key=access_key, secret_key=Secret(secret_key))
+        return AdminClient(keys, self._send, host=self._host)
+
+    def derived_secret(self, access_key: str) -> str:
+        """Return a secret key that only root can compute again. The hash is slow, because the root key may be a password."""
+        root, salt = self._keys.secret_key.reveal(), f"objstore derived secret {access_key}"
+        return hashlib.pbkdf2_hmac("sha256", root.encode(), salt.encode(), 200_000, 20).hex()
 
     async def run_job(self, name: str, subject: str = "") -> None:
         """Make sure that a job runs until the command ends. On a stopped store, it works only on `subject`, if one is given."""

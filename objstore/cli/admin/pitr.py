@@ -19,7 +19,7 @@ from objstore.model.plural import counted
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
-__all__ = ["pitr", "restore_options", "run_restore"]
+__all__ = ["change_lines", "pitr", "restore_options", "run_restore"]
 
 _POLL_S: Final = 0.25
 _PHASES: Final = {"check": "Checking", "copy": "Copying", "delete": "Deleting"}
@@ -189,6 +189,11 @@ def _counts(run: Mapping[str, Any]) -> str:
 
 def _report(run: Mapping[str, Any]) -> Iterator[str]:
     yield f"{run['id']}  {_title(run)}"
+    yield from change_lines(run)
+    yield from _notes(run)
+
+
+def change_lines(run: Mapping[str, Any]) -> Iterator[str]:
     for change in run["changes"]:
         yield f"  {change['action']:<8} {change['key']}"
     if more := run["restored"] + run["deleted"] - len(run["changes"]):
@@ -198,7 +203,6 @@ def _report(run: Mapping[str, Any]) -> Iterator[str]:
     if more := run["failed"] + run["skipped"] - len(run["failures"]):
         yield f"  ... and {counted(more, 'more failure')}"
     yield _counts(run)
-    yield from _notes(run)
 
 
 def _notes(run: Mapping[str, Any]) -> Iterator[str]:

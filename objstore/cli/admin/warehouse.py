@@ -1,17 +1,24 @@
-"""The commands `warehouse create`, `list`, `show` and `disable`, for Iceberg warehouses."""
+"""The commands `warehouse create`, `list`, `show`, `rollback` and `disable`, for Iceberg warehouses."""
 
 from __future__ import annotations
 
 import json
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.pitr import change_lines
+from objstore.cli.admin.warehouse_files import SettingsFile, filled
+from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -22,15 +29,15 @@ _CLIENTS: Final = {
     "pyiceberg": "PyIceberg: save as .pyiceberg.yaml in your home or working directory",
     "duckdb": "DuckDB",
     "spark": "Spark 4.1",
+    "trino": "Trino: save as etc/catalog/NAME.properties",
 }
 _ONE_PARTITION: Final = (
     b"<CreateBucketConfiguration><Tags><Tag><Key>objstore:partitions</Key><Value>1</Value></Tag></Tags>"
     b"</CreateBucketConfiguration>"
 )
 """Such a bucket is consistent even in a cluster backup that cannot read all partitions at one moment."""
-_OBJECT_ACTIONS: Final = (
-    *("s3:GetObject", "s3:PutObject", "s3:DeleteObject"),
-    *("s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"),
+_client_option: Final = click.option(
+    "--client", "only", type=click.Choice(list(_CLIENTS)), help="Give only this client's settings."
 )
 
 
@@ -48,11 +55,13 @@ def warehouse() -> None:
 @admin_command(
     warehouse,
     "create",
-    "Make a bucket an Iceberg warehouse, and print the settings for PyIceberg, DuckDB and Spark.\n\n"
-    "Creates the bucket if it is missing, and the user iceberg-BUCKET, who can use only this warehouse. Its secret key is "
-    "printed once. Run the command again to change the settings. It raises the feature level to 3, after which you cannot "
+    "Make a bucket an Iceberg warehouse, and print the settings for its clients.\n\n"
+    "Creates the bucket if it is missing, and the user iceberg-BUCKET, who can use only this warehouse. Run the command "
+    "again to get the same keys, or to change the settings. It raises the feature level to 3, after which you cannot "
     "roll back to an older release.",
-    "  objstore-node warehouse create lake\n  objstore-node warehouse create lake --no-user --credential-hours 1",
+    "  objstore-node warehouse create lake\n"
+    "  objstore-node warehouse create lake --client pyiceberg --output .pyiceberg.yaml\n"
+    "  objstore-node warehouse create lake --no-user --credential-hours 1",
 )
 @click.argument("bucket")
 @click.option(
@@ -62,14 +71,16 @@ def warehouse() -> None:
     help="Lifetime of the S3 credentials that clients get for a table.  [default: 12]",
 )
 @click.option("--no-user", is_flag=True, help="Create no user, and print placeholders for keys.")
+@_client_option
 @click.option(
-    "--client",
-    "only",
-    type=click.Choice(list(_CLIENTS)),
-    help="Print only this client's settings, so that you can redirect them to a file.",
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Save the settings of --client in a file that only you can read. Keys in it that work are kept, and so are "
+    "PyIceberg's other catalogs.",
 )
 @json_option
-async def create(
+async def create(  # noqa: PLR0913 - its options
     client: AdminClient,
     /,
     *,
@@ -77,8 +88,12 @@ async def create(
     credential_hours: float | None,
     no_user: bool,
     only: str | None,
+    output: Path | None,
     is_json: bool,
 ) -> None:
+    if output is not None and only is None:
+        raise click.UsageError("--output needs --client.")
+    is_redirected = output is None and not no_user and restrict_output_file()
     seconds = None if credential_hours is None else round(credential_hours * 3600)
     try:
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
@@ -87,55 +102,24 @@ async def create(
             raise
         await client.bucket("PUT", bucket, body=_ONE_PARTITION)
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
-    user = None if no_user else await _new_user(client, status)
+    template = _settings(status, only) if only else ""
+    saved = None if output is None else SettingsFile(output, only or "", template)
+    user = None if saved is None else await working_keys(client, *saved.keys())
+    if user is None and not no_user:
+        user = await warehouse_user(client, status, is_required=bool(only or is_redirected))
     note = "Replace ACCESS_KEY and SECRET_KEY with the keys of a user who may use the bucket."
     if user is not None:
-        note = f"The settings contain the keys of the new user {user['name']}. The secret key is not shown again."
-        for name, text in status["clients"].items():
-            with_key = text.replace("ACCESS_KEY", user["access_key"])
-            status["clients"][name] = with_key.replace("SECRET_KEY", user["secret_key"])
+        note = f"The settings contain the keys of the user {user['name']}. Keep them private."
+        status["clients"] = {name: filled(text, user) for name, text in status["clients"].items()}
+    if saved is not None:
+        saved.write(status["clients"][only])
+        note += f" They are in {output}."
     if is_json:
         echo_json(json.dumps(status | {"user": user}, indent=2))
         return
     echo(f"The bucket {bucket} is a warehouse. {note}", err=only is not None)
-    if only is None:
-        _print_settings(status)
-    else:
-        _print_lines(status["clients"][only])
-
-
-async def _new_user(client: AdminClient, status: Any) -> dict[str, str] | None:
-    """Return None if the user exists, or if the bucket belongs to another account."""
-    identity = await client("sts", "GetCallerIdentity")
-    if identity.findtext(".//Account") != status["owner_account"]:
-        return None
-    name, arn = f"iceberg-{status['bucket']}"[:64], f"arn:aws:s3:::{status['bucket']}"
-    try:
-        await client("iam", "CreateUser", UserName=name)
-    except RequestError as error:
-        if error.code != "EntityAlreadyExists":
-            raise
-        advice = f"`objstore-node key add {name}` adds a key."
-        policies = await client("iam", "ListUserPolicies", UserName=name)
-        if "iceberg" not in [one.text for one in policies.iterfind(".//member")]:
-            advice = (
-                "It lacks the policy of this command, so an earlier run may have been interrupted. "
-                f"If it is unused, run `objstore-node user remove {name}` and repeat this command."
-            )
-        echo(f"The user {name} exists. {advice}", err=True)
-        return None
-    statements = [
-        {"Effect": "Allow", "Action": ["s3:ListBucket", "s3:GetBucketLocation"], "Resource": arn},
-        {"Effect": "Allow", "Action": _OBJECT_ACTIONS, "Resource": f"{arn}/*"},
-    ]
-    policy = json.dumps({"Version": "2012-10-17", "Statement": statements})
-    await client("iam", "PutUserPolicy", UserName=name, PolicyName="iceberg", PolicyDocument=policy)
-    key = await client("iam", "CreateAccessKey", UserName=name)
-    return {
-        "name": name,
-        "access_key": key.findtext(".//AccessKeyId") or "",
-        "secret_key": key.findtext(".//SecretAccessKey") or "",
-    }
+    if saved is None:
+        _print_settings(status, only)
 
 
 @admin_command(warehouse, "list", "List the warehouses.", "  objstore-node warehouse list")
@@ -158,11 +142,16 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
     "  objstore-node warehouse show lake",
 )
 @click.argument("bucket")
+@_client_option
 @json_option
-async def show(client: AdminClient, /, *, bucket: str, is_json: bool) -> None:
+async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json: bool) -> None:
     status = await client.api("GET", _path(bucket))
     if is_json:
         echo_json(json.dumps(status, indent=2))
+        return
+    if only is not None:
+        echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse create` fills them in.", err=True)
+        _print_settings(status, only)
         return
     echo(f"Catalog: {status['uri']}")
     echo(f"Vended credentials last {status['credential_seconds'] / 3600:g} h.")
@@ -170,7 +159,48 @@ async def show(client: AdminClient, /, *, bucket: str, is_json: bool) -> None:
         echo(f"{'.'.join(namespace['levels'])}: {', '.join(namespace['tables']) or '(no tables)'}")
     for location in status["unfinished_purges"]:
         echo(f"Unfinished purge: {location}")
-    _print_settings(status)
+    _print_settings(status, None)
+
+
+@admin_command(
+    warehouse,
+    "rollback",
+    "Return one table to the state that it has in a bucket snapshot. Other tables are not changed.\n\n"
+    "It brings back the files that were deleted or overwritten since, deletes none, and takes a snapshot with which you can "
+    "undo it. The table may have been dropped or renamed. Stop its writers first: a commit meanwhile makes the rollback fail. "
+    "If the command is interrupted, repeat it. Write a dot within a name as `\\.`. It raises the feature level to 4. "
+    "Exit code: 0 the table is as in the snapshot; 1 otherwise.",
+    "  objstore-node warehouse rollback lake shop.orders --snapshot nightly --dry-run",
+)
+@click.argument("bucket")
+@click.argument("table", metavar="NAMESPACE.TABLE")
+@click.option("--snapshot", required=True, metavar="NAME", help="Name or ID of a bucket snapshot.")
+@click.option("--dry-run", is_flag=True, help="Check and report the changes, without making them.")
+@json_option
+async def rollback(
+    client: AdminClient, /, *, bucket: str, table: str, is_json: bool, **request: Any
+) -> int:
+    *levels, name = (one.replace(r"\.", ".") for one in re.split(r"(?<!\\)\.", table))
+    if not levels:
+        raise click.UsageError("Name the table as NAMESPACE.TABLE.")
+    request |= {"namespace": "\x1f".join(levels), "name": name}
+    reported: set[tuple[str, str]] = set()
+    while True:
+        found = await client.api("POST", f"{_path(bucket)}/rollback", request)
+        if found["state"] != "running":
+            break
+        request["id"] = found["id"]
+        for run in found["restores"]:
+            if (run["id"], "") not in reported:
+                echo(f"Restoring {run['prefix']} (restore {run['id']})", err=True)
+                await client.run_job("restore", run["id"])
+            if run["error"] and (run["id"], run["error"]) not in reported:
+                echo(run["error"], err=True)
+            reported |= {(run["id"], ""), (run["id"], run["error"])}
+    echo_response(found, _rollback_lines(found, bucket, table), is_json=is_json)
+    if found["error"]:
+        echo(f"RollbackFailed: {found['error']}", err=True)
+    return int(found["state"] != "done")
 
 
 @admin_command(
@@ -192,13 +222,42 @@ def _path(bucket: str) -> str:
     return f"warehouses/{quote(bucket, safe='')}"
 
 
-def _print_settings(status: Any) -> None:
-    for name, title in _CLIENTS.items():
-        echo("")
-        echo(f"# {title}")
-        _print_lines(status["clients"][name])
+def _settings(status: Any, name: str) -> str:
+    if name not in status["clients"]:
+        raise RequestError("NotImplemented", f"This server version has no settings for {name}.")
+    return str(status["clients"][name])
 
 
-def _print_lines(text: str) -> None:
-    for line in text.splitlines():
-        echo(line)
+def _print_settings(status: Any, only: str | None) -> None:
+    for name in [only] if only else status["clients"]:
+        if only is None:
+            echo("")
+            echo(f"# {_CLIENTS.get(name, name)}")
+        for line in _settings(status, name).splitlines():
+            echo(line)
+
+
+def _rollback_lines(found: Any, bucket: str, table: str) -> Iterator[str]:
+    for run in found["restores"]:
+        yield from change_lines(run)
+        if run["error"]:
+            yield run["error"]
+    before, undo = found["previous_name"], found["undo_snapshot"]
+    before = before and ".".join(level.replace(".", r"\.") for level in before)
+    if found["state"] == "done":
+        yield (
+            f"Before: {before} at {found['previous_metadata_location']}"
+            if before
+            else "Before: dropped"
+        )
+        yield f"After:  {table} at {found['metadata_location']}"
+    if found["dry_run"]:
+        yield "This dry run changed nothing."
+    elif not undo:
+        yield "Nothing was changed."
+    else:
+        yield f"No file was deleted. Snapshot {undo} keeps the bucket as it was before. Delete it to free its space."
+        if found["state"] == "done" and before:
+            yield f"To undo the rollback: objstore-node warehouse rollback {bucket} {shlex.quote(before)} --snapshot {undo}"
+        elif found["state"] == "done":
+            yield "To undo the rollback, drop the table again."

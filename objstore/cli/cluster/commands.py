@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import stat
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -15,7 +13,7 @@ import click
 
 from objstore.cli.errors import print_failure, print_startup_error
 from objstore.cli.options import PATH, config_option, hidden_alias, json_option
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_json, restrict_output_file
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -240,7 +238,7 @@ def cluster() -> None:
 def secret() -> None:
     from objstore.cluster.peers.secret import new_secret  # noqa: PLC0415 - see the module docstring
 
-    _restrict_output_file()
+    restrict_output_file()
     click.echo(new_secret(os.urandom(32)).text)
 
 
@@ -513,15 +511,3 @@ def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 
 cluster.add_command(hidden_alias(throttle, "pace"))
 cluster.add_command(hidden_alias(pause, "stop"))
-
-
-def _restrict_output_file() -> None:
-    """If standard output is redirected to a file, make that file readable only by its owner."""
-    try:
-        output = sys.stdout.fileno()
-        if stat.S_ISREG(os.fstat(output).st_mode):
-            os.fchmod(output, 0o600)
-    except (
-        OSError
-    ):  # no descriptor, or another user's file; the server checks the mode when it starts
-        return

@@ -61,6 +61,7 @@ from objstore.console.zip_route import ZipRoute
 from objstore.iam.records import account_named
 from objstore.iam.sessions import Sessions as StsSessions
 from objstore.iceberg.admin import WarehousesApi
+from objstore.iceberg.rollback import Rollbacks
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
@@ -202,6 +203,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         services.configurations,
         gateway.object_services(),
         partial(_reached_s3_address, parts.settings),
+        Rollbacks(parts.control, services.snapshots, parts.ids),
     ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)

@@ -22,6 +22,7 @@ from objstore.model.versioned import RecordCodec
 from objstore.service.registry import configuration_prefix
 
 __all__ = [
+    "ROLLBACK_MARK",
     "RUNNING",
     "Demand",
     "Phase",
@@ -34,6 +35,8 @@ __all__ = [
 ]
 
 RUNNING: Final = "jobs/restore/"
+ROLLBACK_MARK: Final = "r"
+"""In the ID of a restore, it precedes the ID of a table rollback. All other characters are hexadecimal."""
 _KEPT_PER_BUCKET: Final = 20
 _CHANGES_MAX: Final = 100
 _FAILURES_MAX: Final = 1000
@@ -156,6 +159,11 @@ class RestoreRun(Struct, array_like=True):
     """If set, the restore returns to this snapshot. `at` is then its creation time, and `is_exact` is false."""
     undo_snapshot: int = 0
     """The snapshot that was taken at the start (`objstore.service.pitr.snapshots`)."""
+
+    @property
+    def rollback(self) -> str:
+        """The ID of the table rollback that this restore is part of, if any. Such a restore deletes no key."""
+        return self.id.partition(ROLLBACK_MARK)[2]
 
     @property
     def undo_name(self) -> str:

@@ -30,6 +30,7 @@ AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
 READING = [
     *("warehouse list", "warehouse show box"),
+    "warehouse rollback box db.t --snapshot first --dry-run",
     *("access denied", "access refused", "account list", "bucket list", "clock", "status"),
     *("access explain --user eve --action s3:GetObject box/due", "account quota press"),
     *("bucket policy box", "bucket quota box", "explain box due", "locate box due"),
@@ -46,6 +47,7 @@ READING = [
 EXIT_CODES = {
     "ldap test": 1,
     "warehouse show": 1,
+    "warehouse rollback": 1,
     "access explain": 1,
     "target test": 1,
     "watch box": 1,

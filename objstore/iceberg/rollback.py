@@ -1,0 +1,292 @@
+"""Rollback of one table to a bucket snapshot.
+
+A rollback takes an undo snapshot, runs a restore that deletes nothing for each location of the table, and then moves the pointer
+if the undo snapshot still has the current one. It has no record of its own: the client repeats its request with the rollback's
+ID, which is part of the name of the undo snapshot and of the IDs of the restores.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Annotated, Final, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.restores import Restore, requester_of, require_no_conflict, shown_restore
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
+from objstore.iceberg.errors import (
+    AlreadyExists,
+    BadRequest,
+    CatalogError,
+    CommitFailed,
+    NoSuchTable,
+    NotFound,
+    public_message,
+)
+from objstore.iceberg.files import BucketFiles
+from objstore.iceberg.names import SEPARATOR, TableName, checked_name, checked_namespace, folder_of
+from objstore.iceberg.state import CatalogState, Table
+from objstore.iceberg.store import CatalogStore
+from objstore.iceberg.tables import read_metadata
+from objstore.model.errors import ObjstoreError
+from objstore.model.features import TABLE_ROLLBACKS
+from objstore.model.snapshots import created_at
+from objstore.service.pitr.records import ROLLBACK_MARK, RestoreRecords, RestoreRun, RestoreState
+from objstore.service.ports import Ids
+from objstore.service.snapshots.registry import SnapshotRegistry, view_of
+
+__all__ = ["NewTableRollback", "Rollbacks", "TableRollback"]
+
+_POLL_S: Final = 0.02
+_POLLS: Final = 50
+"""A request waits about 1 second for the restores."""
+
+
+class NewTableRollback(Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of a rollback."""
+
+    bucket: str
+    namespace: str
+    """Its levels are separated by the character U+001F."""
+    name: str
+    """The table's present name, or its name in the snapshot. It has this name afterwards."""
+    snapshot: str
+    """The name or ID of a bucket snapshot."""
+    dry_run: bool = False
+    id: Annotated[str, Meta(pattern=r"\A([0-9a-f]{16})?\Z")] = ""
+    """Empty to start. While the state is `running`, repeat the request with the ID from the response."""
+
+
+class TableRollback(Struct, frozen=True, kw_only=True):
+    """A rollback and its progress. That of a dry run says what would happen."""
+
+    id: str
+    state: Literal["running", "done", "failed"]
+    error: str
+    dry_run: bool
+    metadata_location: str
+    previous_metadata_location: str | None
+    """Null if the table had been dropped."""
+    previous_name: tuple[str, ...] | None
+    """The levels of the namespace, then the name."""
+    undo_snapshot: str | None
+    """The ID of the bucket snapshot that was taken at the start. A rollback to it undoes this one."""
+    restores: list[Restore]
+    """One for each location of the table."""
+
+
+@dataclass(frozen=True)
+class _Move:
+    """The change of the catalog object."""
+
+    name: TableName
+    target: Table
+    previous: tuple[TableName, Table] | None
+    namespace_properties: dict[str, str]
+
+    @property
+    def after(self) -> Table:
+        """The table keeps its later locations, because their files stay."""
+        later = () if self.previous is None else self.previous[1].locations
+        return Table(self.target.metadata, tuple(dict.fromkeys(self.target.locations + later)))
+
+    def apply(self, state: CatalogState) -> CatalogState:
+        if state.find(self.name) == self.after:
+            return state
+        if self.previous is not None:
+            if state.find(self.previous[0]) != self.previous[1]:
+                raise CommitFailed(
+                    "The table has changed since the rollback began, and was left as it is. Stop its writers and try again."
+                )
+            state = state.without_table(self.previous[0])
+        if SEPARATOR.join(self.name.namespace) not in state.namespaces:
+            state = state.with_namespace(self.name.namespace, self.namespace_properties)
+        state.require_unused(self.name)
+        return state.with_table(self.name, self.after)
+
+
+class Rollbacks:
+    """Starts and continues rollbacks."""
+
+    def __init__(self, control: ControlStore, snapshots: SnapshotRegistry, ids: Ids) -> None:
+        self._features = FeatureGate(control)
+        self._records = RestoreRecords(control)
+        self._snapshots = snapshots
+        self._ids = ids
+        self._store = CatalogStore()
+        self._starting = asyncio.Lock()
+
+    async def advance(
+        self, principal: AdminPrincipal, files: BucketFiles, request: NewTableRollback
+    ) -> TableRollback:
+        levels = checked_namespace(tuple(request.namespace.split(SEPARATOR)))
+        name, bucket = TableName(levels, checked_name(request.name)), files.bucket
+        await files.require("PutObject", name.folder)
+        principal.require("CreateBucketSnapshot", bucket)
+        snapshot = (await self._snapshots.find(bucket, request.snapshot)).id
+        async with self._starting:
+            rollback, undo = request.id, 0
+            if not rollback:
+                move = await self._plan(files, name, snapshot, 0)
+                runs = self._new_runs(principal, files, move, snapshot, request)
+                rollback = await self._begin(files, runs)
+            if not request.dry_run:
+                undo = (await self._snapshots.find(bucket, _undo_name(rollback))).id
+            move = await self._plan(files, name, snapshot, undo)
+            request = msgspec.structs.replace(request, id=rollback)
+            runs = self._new_runs(principal, files, move, snapshot, request)
+            started = [await self._ensure(files, run, undo) for run in runs]
+        return await self._finish(files, move, await self._wait(files, started), undo)
+
+    async def _plan(self, files: BucketFiles, name: TableName, snapshot: int, start: int) -> _Move:
+        """Authorize and check the rollback against the undo snapshot `start`, or the live bucket for 0."""
+        old, new = (replace(files, bucket=view_of(files.bucket, one)) for one in (snapshot, start))
+        then, now = await self._store.read(old), await self._store.read(new)
+        source = _named(then, name) or _located(then, now.find(name))
+        if source is None:
+            await files.require("ListObjectsV2", name.folder)
+            raise NoSuchTable(f"The table {name} does not exist in the snapshot.")
+        target, previous = source[1], _located(now, source[1])
+        for key in (target.metadata, *(f"{one}/" for one in target.locations)):
+            await files.require("PutObject", key)
+        uuid = await _uuid(old, target)
+        if previous is not None and previous[1].metadata != target.metadata:
+            with suppress(NotFound, BadRequest):  # A rollback repairs a lost or damaged file.
+                if await _uuid(files, previous[1]) != uuid:
+                    where = files.uri(previous[1].locations[0])
+                    raise AlreadyExists(f"{where} now belongs to another table. Drop that first.")
+        if previous is not None:
+            operation = "PutObject" if previous[0] == name else "DeleteObject"
+            await files.require(operation, previous[1].metadata)
+        if _named(now, name) not in (None, previous):
+            raise AlreadyExists(f"The name {name} now belongs to another table. Rename that first.")
+        if (namespace := SEPARATOR.join(name.namespace)) not in now.namespaces:
+            await files.require("PutObject", folder_of(name.namespace))
+        entry = then.namespaces.get(namespace)
+        move = _Move(name, target, previous, {} if entry is None else entry.properties)
+        move.apply(now)  # Reject an overlapping location before anything is restored to it.
+        return move
+
+    def _new_runs(
+        self,
+        principal: AdminPrincipal,
+        files: BucketFiles,
+        move: _Move,
+        snapshot: int,
+        request: NewTableRollback,
+    ) -> list[RestoreRun]:
+        bucket, now, runs = files.bucket, principal.now, []
+        suffix = ROLLBACK_MARK + (request.id or secrets.token_hex(8))
+        for prefix in (f"{one}/" for one in move.target.locations):
+            for view in (bucket, view_of(bucket, snapshot)):
+                principal.require("ListObjectVersions", view, query={"prefix": prefix})
+            where = self._ids.data(now).hex() + suffix, bucket.name, bucket.bucket_id
+            when = created_at(snapshot), now, requester_of(principal)
+            how = request.dry_run, False
+            runs.append(RestoreRun(*where, prefix.encode(), *when, *how, snapshot=snapshot))
+        return runs
+
+    async def _begin(self, files: BucketFiles, runs: list[RestoreRun]) -> str:
+        """Return the ID of a new rollback, or of the same one if it was interrupted and is still restoring files."""
+        for run, _ in await self._records.running():
+            if run.rollback and run.ended is None and any(_is_same(run, one) for one in runs):
+                return run.rollback
+        for run in runs:
+            await require_no_conflict(self._records, run)
+        if not runs[0].is_dry_run:
+            await self._features.require(TABLE_ROLLBACKS)
+            await self._snapshots.create(files.bucket, _undo_name(runs[0].rollback))
+        return runs[0].rollback
+
+    async def _ensure(self, files: BucketFiles, new: RestoreRun, undo: int) -> RestoreRun:
+        for run in await self._records.of_bucket(files.bucket):
+            if run.rollback == new.rollback and _is_same(run, new):
+                return run
+        await require_no_conflict(self._records, new)
+        if not new.is_dry_run:
+            await self._features.require(TABLE_ROLLBACKS)
+        new.undo_snapshot = undo
+        await self._records.add(new)
+        return new
+
+    async def _wait(self, files: BucketFiles, runs: list[RestoreRun]) -> list[RestoreRun]:
+        for _ in range(_POLLS):
+            if all(run.ended is not None for run in runs):
+                break
+            await asyncio.sleep(_POLL_S)
+            runs = [(await self._records.of_bucket(files.bucket, r.id) or [r])[0] for r in runs]
+        return runs
+
+    async def _finish(
+        self, files: BucketFiles, move: _Move, runs: list[RestoreRun], undo: int
+    ) -> TableRollback:
+        restores, error = [shown_restore(run) for run in runs], ""
+        is_running = any(run.ended is None for run in runs)
+        is_restored = all(r.state is RestoreState.DONE and not r.failures for r in restores)
+        moves = is_restored and move.previous != (move.name, move.after)
+        if not (is_running or is_restored):
+            error = "Not all files can be restored, so the table stays at its present commit."
+        if undo and not (is_running or moves or any(one.undo_snapshot for one in restores)):
+            await self._snapshots.delete(files.bucket, undo)
+            undo = 0
+        try:
+            if is_restored and not runs[0].is_dry_run:
+                await read_metadata(files, move.target.metadata)
+                state = await self._store.read(files)
+                if move.apply(state) is not state:
+                    await self._store.change(files, move.apply)
+        except CatalogError as failure:
+            error = failure.message
+        except ObjstoreError as failure:
+            error = public_message(failure)
+        previous = move.previous
+        return TableRollback(
+            id=runs[0].rollback,
+            state="running" if is_running else "failed" if error else "done",
+            error=error,
+            dry_run=runs[0].is_dry_run,
+            metadata_location=files.uri(move.target.metadata),
+            previous_metadata_location=previous and files.uri(previous[1].metadata),
+            previous_name=previous and (*previous[0].namespace, previous[0].name),
+            undo_snapshot=str(undo) if undo else None,
+            restores=restores,
+        )
+
+
+def _undo_name(rollback: str) -> str:
+    return f"before-rollback-{rollback}"
+
+
+def _is_same(one: RestoreRun, other: RestoreRun) -> bool:
+    fields = ("bucket_id", "prefix", "snapshot", "is_dry_run")
+    return all(getattr(one, name) == getattr(other, name) for name in fields)
+
+
+def _named(state: CatalogState, name: TableName) -> tuple[TableName, Table] | None:
+    table = state.find(name)
+    return None if table is None else (name, table)
+
+
+def _located(state: CatalogState, other: Table | None) -> tuple[TableName, Table] | None:
+    """Find a table of another state under any name. A table never loses a location."""
+    locations = set(() if other is None else other.locations)
+    for levels in state.all_namespaces():
+        for name, table in state.namespace(levels).tables.items():
+            if not locations.isdisjoint(table.locations):
+                return TableName(levels, name), table
+    return None
+
+
+class _Identified(Struct, rename="kebab"):
+    table_uuid: object = None
+
+
+async def _uuid(files: BucketFiles, table: Table) -> object:
+    document = await read_metadata(files, table.metadata)
+    return msgspec.json.decode(document, type=_Identified).table_uuid

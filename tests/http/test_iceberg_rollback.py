@@ -1,0 +1,185 @@
+"""Rollback of one Iceberg table to a bucket snapshot."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from objstore.service.pitr.writer import RestoreWriter
+from tests.http.test_iceberg_access import user
+from tests.http.test_iceberg_buckets import send_xml
+from tests.kit.clients.iceberg import CATALOG_KEY, IcebergClient, appending, table_path
+from tests.kit.clients.restore import RestoreClient
+
+pytestmark = pytest.mark.usefixtures("small_layout")
+
+T = table_path("db.t")
+
+
+class Scene(RestoreClient):
+    """The snapshot `good` has the tables `db.t`, with a commit and the file `t/data`, and `db.other`."""
+
+    async def prepare(self):
+        self.client = client = await IcebergClient.of_new_warehouse(self.web)
+        await client.create("db.t", location="s3://box/t")
+        await client.create("db.other")
+        await client.commit("db.t", appending(1))
+        await self.ok("PUT", "t/data", b"good")
+        await self.snapshot("good")
+        return self
+
+    async def step(self, name="t", keys=(), **values):
+        body = json.dumps({"namespace": "db", "name": name, "snapshot": "good"} | values).encode()
+        web = self.web.as_user(*keys) if keys else self.web
+        response = await web.ask("POST", "/_/api/v1/warehouses/box/rollback", body=body)
+        return json.loads(response.body)
+
+    async def roll_back(self, *arguments, **values):
+        while (found := await self.step(*arguments, **values)).get("state") == "running":
+            values["id"] = found["id"]
+        return found
+
+    async def outcome(self, *arguments, **values):
+        found = await self.roll_back(*arguments, **values)
+        return found.get("state") or found["code"]
+
+    async def rename(self, source, target):
+        names = {"source": source, "destination": target}
+        body = {key: {"namespace": ["db"], "name": name} for key, name in names.items()}
+        await self.client.ok("POST", "tables/rename", body)
+
+
+@pytest.fixture
+def play(run):
+    async def main(web, story):
+        scene = await Scene(web).prepare()
+        await story(scene, scene.client)
+
+    return lambda story: run(lambda web: main(web, story))
+
+
+def test_one_table_goes_back_and_nothing_is_destroyed(play):
+    async def story(scene, client):
+        await client.commit("db.t", appending(2, 1))
+        await client.commit("db.other", appending(7))
+        await scene.ok("PUT", "t/data", b"bad")
+        await scene.ok("PUT", "t/newer", b"new")
+        before = await scene.contents(), await scene.snapshots()
+        hint = await scene.restore("", snapshot="good", prefix="t/")
+        assert "warehouse rollback box" in hint["message"]
+        dry = await scene.roll_back(dry_run=True)
+        assert (await scene.contents(), await scene.snapshots()) == before
+        done = await scene.roll_back()
+        for found in (dry, done):
+            assert found["state"] == "done"
+            assert [one["key"] for one in found["restores"][0]["changes"]] == ["t/data"]
+        after = await scene.contents()
+        assert after == before[0] | {"t/data": b"good", CATALOG_KEY: after[CATALOG_KEY]}
+        assert [await client.snapshot_ids(name) for name in ("db.t", "db.other")] == [[1], [7]]
+
+        assert await scene.outcome(id=done["id"]) == "done"
+        assert (await scene.roll_back())["undo_snapshot"] is None
+        assert await scene.snapshots() == [*before[1], done["undo_snapshot"]]
+        assert await scene.contents() == after
+        await client.commit("db.t", appending(3, 1))
+        assert await scene.outcome(snapshot=done["undo_snapshot"]) == "done"
+        assert await client.snapshot_ids("db.t") == [1, 2]
+        assert (await scene.contents())["t/data"] == b"bad"
+
+    play(story)
+
+
+def test_renamed_moved_and_purged_tables_return(play):
+    async def story(scene, client):
+        await scene.rename("t", "new")
+        move = {"action": "set-location", "location": "s3://box/moved"}
+        await client.commit("db.new", {"requirements": [], "updates": [move]})
+        undo = (await scene.roll_back("new"))["undo_snapshot"]
+        assert (await client.load("db.new"))["metadata"]["location"] == "s3://box/t"
+        assert len((await scene.roll_back("new", snapshot=undo))["restores"]) == 2
+        assert (await scene.roll_back())["previous_name"] == ["db", "new"]
+        assert await client.tables() == ["other", "t"]
+        for path in (T, table_path("db.other")):
+            await client.ok("DELETE", path, purgeRequested="true")
+        await client.ok("DELETE", "namespaces/db")
+        assert list(await scene.contents()) == [CATALOG_KEY]
+        assert await scene.outcome() == "done"
+        assert (await client.tables(), await client.snapshot_ids("db.t")) == (["t"], [1])
+        assert (await scene.contents())["t/data"] == b"good"
+
+    play(story)
+
+
+def test_another_tables_name_or_location_is_not_taken(play):
+    async def story(scene, client):
+        await client.ok("DELETE", T, purgeRequested="true")
+        for name, location, code in (
+            ("t", "elsewhere", "AlreadyExists"),
+            ("t", "t", "AlreadyExists"),
+            ("u", "t", "AlreadyExists"),
+            ("u", "t/inner", "BadRequest"),
+        ):
+            await client.create(f"db.{name}", location=f"s3://box/{location}")
+            before = await scene.contents(), await scene.snapshots()
+            assert await scene.outcome() == code
+            assert (await scene.contents(), await scene.snapshots()) == before
+            await client.ok("DELETE", table_path(f"db.{name}"), purgeRequested="true")
+        assert await scene.outcome("missing") == "NoSuchTable"
+        assert await scene.outcome(snapshot="missing") == "NoSuchSnapshot"
+
+    play(story)
+
+
+def test_denies_and_quotas_leave_the_table_at_its_commit(play):
+    async def story(scene, client):
+        await client.commit("db.t", appending(2, 1))
+        await scene.ok("DELETE", "t/data")
+        for number, (action, where, outcome) in enumerate(
+            (
+                ("s3:PutObject", "/t/metadata/*", "AccessDenied"),
+                ("s3:GetObject*", "/t/*", "AccessDenied"),
+                ("s3:CreateBucketSnapshot", "", "AccessDenied"),
+                ("s3:PutObject", "/t/data", "failed"),
+            )
+        ):
+            statements = ("Allow", "s3:*", "*"), ("Deny", action, where)
+            keys = await user(scene.web, f"u{number}", *statements)
+            for dry_run in (True, False):
+                assert await scene.outcome("t", keys, dry_run=dry_run) == outcome
+        assert len(await scene.snapshots()) == 1
+        quota = "<QuotaConfiguration><Bytes>1</Bytes></QuotaConfiguration>"
+        await send_xml(scene, "PUT", "quota", quota)
+        assert await scene.outcome() == "failed"
+        assert await client.snapshot_ids("db.t") == [1, 2]
+
+    play(story)
+
+
+@pytest.mark.parametrize(("written", "outcome"), [("db.other", "done"), ("db.t", "failed")])
+def test_an_interrupted_rollback_continues_and_never_drops_a_commit(
+    play, monkeypatch, written, outcome
+):
+    async def story(scene, client):
+        gate, copy = asyncio.Event(), RestoreWriter.copy
+
+        async def held(*arguments):
+            await gate.wait()
+            await copy(*arguments)
+
+        monkeypatch.setattr(RestoreWriter, "copy", held)
+        monkeypatch.setattr("objstore.iceberg.rollback._POLLS", 1)
+        await client.commit("db.t", appending(2, 1))
+        await scene.ok("DELETE", "t/data")
+        first, again = await scene.step(), await scene.step()
+        assert (again["state"], again["id"]) == ("running", first["id"])
+        assert await client.snapshot_ids("db.t") == [1, 2]
+        await client.commit(written, appending(3, branch="side"))
+        gate.set()
+        assert await scene.outcome(id=first["id"]) == outcome
+        assert 3 in await client.snapshot_ids(written)
+        assert await scene.outcome() == "done"
+        assert await client.snapshot_ids("db.t") == [1]
+
+    play(story)
