@@ -272,6 +272,11 @@ NEEDS = {
         _why_no_more_clients,
         "run `make clients-all`",
     ),
+    "iceberg-java": Need(
+        "the catalog against Iceberg's Java library",
+        built("iceberg-java", "classes", "java"),
+        "run `make clients-all` (needs Maven and a JDK)",
+    ),
     "litestream": Need(
         "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
     ),
@@ -316,6 +321,7 @@ NEEDS = {
 }
 OPTIONAL_IN_CI = {
     "more-clients": "four more environments with large packages",
+    "iceberg-java": "only an extended test uses it",
     "samba": "only an extended test uses it",
     "litestream": "takes many minutes to compile",
     "opentofu": "its AWS provider takes 1.3 GB",

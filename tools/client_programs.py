@@ -112,6 +112,7 @@ def main(arguments: list[str]) -> int:
     if arguments:
         results.append(_report("samba", lambda: install_packages(SAMBA_PACKAGES)))
         results.append(_report("opentofu", lambda: install_conda("opentofu", OPENTOFU_PACKAGES)))
+        results.append(_report("iceberg-java", lambda: build("iceberg-java", build_java)))
         results += [_report(name, partial(compile_command, name)) for name in GO_COMMANDS]
     return 0 if all(results) else 1
 
