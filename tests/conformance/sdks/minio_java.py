@@ -11,7 +11,7 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -20,6 +20,7 @@ from threading import Thread
 
 from tests.conformance.results import FAILED, PASSED, SKIPPED
 from tests.conformance.sdks.case_results import case_results
+from tests.conformance.sdks.maven import fetch_jars
 from tests.conformance.sdks.python_environment import DRIVERS
 from tests.conformance.sdks.suite import Server, Suite, SuiteError
 
@@ -54,7 +55,7 @@ class Release:
 
     def prepare(self, directory: Path) -> None:
         checkout, jars = self.paths(directory)
-        _fetch_jars((f"io.minio:minio:{self.version}", *self.libraries), jars)
+        fetch_jars((f"io.minio:minio:{self.version}", *self.libraries), jars)
         for name in self.classes:
             for file in (f"functional/{name}.java", f"classes/{name}.class"):
                 if not (checkout / file).is_file():
@@ -88,25 +89,6 @@ class Release:
                 command, cwd=server.scratch, env=variables, text=True, timeout=1800
             )
         return case_results(self.suite, server, _read_log(output))
-
-
-def _fetch_jars(artifacts: Iterable[str], jars: Path) -> None:
-    element = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
-    project = (
-        "<project><modelVersion>4.0.0</modelVersion><groupId>invalid</groupId><artifactId>suite</artifactId><version>1</version>"
-        f"<dependencies>{''.join(element.format(*one.split(':')) for one in artifacts)}</dependencies></project>"
-    )
-    stamp = jars / "installed"
-    if stamp.exists() and stamp.read_text() == project:
-        return
-    jars.mkdir(exist_ok=True)
-    for stale in jars.glob("*.jar"):
-        stale.unlink()
-    (jars / "pom.xml").write_text(project)
-    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-    command = ["mvn", "--batch-mode", "--quiet", goal, f"-DoutputDirectory={jars}"]
-    subprocess.run(command, cwd=jars, check=True)
-    stamp.write_text(project)
 
 
 def _read_log(output: str) -> Iterator[tuple[str, str]]:
