@@ -277,6 +277,11 @@ NEEDS = {
         built("iceberg-java", "classes", "java"),
         "run `make clients-all` (needs Maven and a JDK)",
     ),
+    "trino": Need(
+        "Trino as a client",
+        lambda: built("trino", "jars")() or built("jdk", "bin/java")(),
+        "run `make clients-all` (needs Maven and micromamba)",
+    ),
     "litestream": Need(
         "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
     ),
@@ -322,6 +327,7 @@ NEEDS = {
 OPTIONAL_IN_CI = {
     "more-clients": "four more environments with large packages",
     "iceberg-java": "only an extended test uses it",
+    "trino": "only an extended test uses it",
     "samba": "only an extended test uses it",
     "litestream": "takes many minutes to compile",
     "opentofu": "its AWS provider takes 1.3 GB",

@@ -76,6 +76,8 @@ CONDA_PACKAGES = (
 """Packages from conda-forge, for programs that Debian lacks."""
 OPENTOFU_PACKAGES = ("opentofu", "terraform-provider-aws")
 """Installed only with `all`, because the provider takes 1.3 GB."""
+JDK_PACKAGES = ("openjdk=25",)
+"""Trino needs a newer Java than Debian 12 has. Installed only with `all`."""
 GO_COMMANDS = {
     "litestream": "github.com/benbjohnson/litestream/cmd/litestream@v0.5.18",
     "rclone": "github.com/rclone/rclone@v1.75.1",
@@ -113,6 +115,8 @@ def main(arguments: list[str]) -> int:
         results.append(_report("samba", lambda: install_packages(SAMBA_PACKAGES)))
         results.append(_report("opentofu", lambda: install_conda("opentofu", OPENTOFU_PACKAGES)))
         results.append(_report("iceberg-java", lambda: build("iceberg-java", build_java)))
+        results.append(_report("jdk", lambda: install_conda("jdk", JDK_PACKAGES)))
+        results.append(_report("trino", lambda: build("trino", fetch_jars)))
         results += [_report(name, partial(compile_command, name)) for name in GO_COMMANDS]
     return 0 if all(results) else 1
 
