@@ -29,6 +29,7 @@ _CLIENTS: Final = {
     "pyiceberg": "PyIceberg: save as .pyiceberg.yaml in your home or working directory",
     "duckdb": "DuckDB",
     "spark": "Spark 4.1",
+    "clickhouse": "ClickHouse",
     "trino": "Trino: save as etc/catalog/NAME.properties",
 }
 _ONE_PARTITION: Final = (
