@@ -13,9 +13,10 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.redaction import delivery_error
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import Failure, consumer_name, progress_of
+from objstore.model.bucket_replication import Failure, Progress, consumer_name, progress_of
 from objstore.model.instant import MS_PER_SECOND
-from objstore.model.objects import BucketRecord
+from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY, is_warehouse
 from objstore.service.change_log import consumer_statuses, log_ends
 from objstore.service.grants import replication_denial
 from objstore.service.registry import BucketRegistry
@@ -25,6 +26,7 @@ from objstore.service.targets import TargetRegistry
 __all__ = ["BucketReplicationApi"]
 
 _FAILURES_MAX: Final = 100
+_CatalogState = Literal["", "current", "waiting"]
 
 
 class ReplicatedBucket(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,6 +75,10 @@ class DestinationStatus(Struct, frozen=True):
     """Up to 100 of them. Empty if the caller may not list the bucket's versions."""
     is_paused: bool = False
     """Whether all its rules are disabled. The backlog waits until one is enabled again."""
+    catalog: _CatalogState = ""
+    """The Iceberg catalog of a warehouse at the destination; empty if there is none to send."""
+    catalog_error: str = ""
+    """Why it cannot be sent. Without an error, a waiting catalog counts as one change of the backlog."""
 
 
 class ReplicationReport(Struct, frozen=True):
@@ -148,7 +154,11 @@ class BucketReplicationApi:
             return ReplicationReport([])
         statuses = await consumer_statuses(self._catalog, bucket)
         logs = [page.state.cursors for page in await log_ends(self._catalog, bucket)]
-        found = []
+        found, current = [], None
+        if is_warehouse(bucket):
+            current = (
+                await self._catalog.find(bucket, ICEBERG_CATALOG_KEY, with_data=False)
+            ).version
         for destination in replication.destinations:
             name = consumer_name(destination)
             if (status := statuses.get(name)) is None:
@@ -158,22 +168,30 @@ class BucketReplicationApi:
             target, _, remote = destination.partition("/")
             saved = await self._targets.find(target)
             host = (saved and urlsplit(saved.url).hostname) or ""
+            catalog, cause = _catalog_state(replication.due_catalog(destination, current), parts)
             found.append(
                 DestinationStatus(
                     destination,
                     target,
                     remote,
-                    backlog=status.backlog,
+                    backlog=status.backlog or int(catalog == "waiting" and not cause),
                     lag_seconds=max(0, principal.now - (status.oldest or principal.now))
                     / MS_PER_SECOND,
                     error=delivery_error(principal, bucket, status.error, host),
                     lost=status.lost,
                     lost_deletes=sum(part.lost_deletes for part in parts),
-                    is_scanning=any(p.scan or replication.due_scan(destination, p) for p in parts),
+                    is_scanning=any(
+                        p.scan
+                        or (p.held_scan and not cause)
+                        or replication.due_scan(destination, p)
+                        for p in parts
+                    ),
                     scanned=sum(part.scanned for part in parts),
                     failed=len(failures) + sum(part.unlisted for part in parts),
                     failures=_shown(principal, bucket, failures, host),
                     is_paused=destination not in replication.by_destination,
+                    catalog=catalog,
+                    catalog_error=delivery_error(principal, bucket, cause, host),
                 )
             )
         return ReplicationReport(found)
@@ -192,6 +210,15 @@ class BucketReplicationApi:
         stores = [one for one in await self._targets.list() if one.kind == "s3"]
         usable = [one for one in stores if not replication_denial(context, bucket, one)]
         return ReplicationTargets([ReplicationTarget(t.name, t.arn(bucket.region)) for t in usable])
+
+
+def _catalog_state(
+    due: ObjectVersion | None, parts: Sequence[Progress]
+) -> tuple[_CatalogState, str]:
+    date = max((part.catalog_date for part in parts), default=0)
+    if due is None or due.last_modified == date:
+        return "current" if due else "", ""
+    return "waiting", max((part.catalog_error for part in parts), default="")
 
 
 def _shown(

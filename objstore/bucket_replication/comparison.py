@@ -25,7 +25,16 @@ from objstore.s3.encryption import SSE_HEADER
 __all__ = ["OTHER_CONTENT", "Comparison", "Differences", "Kind", "StoreKind"]
 
 Kind: TypeAlias = Literal[
-    "missing", "extra", "content", "metadata", "tags", "lock", "date", "order", "unverified"
+    "missing",
+    "extra",
+    "content",
+    "metadata",
+    "tags",
+    "lock",
+    "date",
+    "order",
+    "catalog",
+    "unverified",
 ]
 Differences: TypeAlias = dict[Kind, str]
 """The reason for each kind of difference."""
@@ -77,6 +86,22 @@ class Comparison:
         if is_same is False:
             found |= OTHER_CONTENT
         return found | await self._compare_attributes(version, headers, query), is_same is None
+
+    async def compare_catalog(self, version: ObjectVersion) -> Differences:
+        """Compare the current catalog object of a warehouse. Its replica has another version ID and date."""
+        try:
+            _, is_same = await self.replicas.read(version, {})
+        except OutboundError as error:
+            if error.status != 404:
+                raise
+            return {"catalog": "the Iceberg catalog is missing, so the destination has no tables"}
+        return (
+            {}
+            if is_same
+            else {
+                "catalog": "the Iceberg catalog of the destination is stale, or has changes of its own"
+            }
+        )
 
     async def _is_listed(self, key: bytes) -> bool:
         """A read cannot tell, because it may return the object of another key."""

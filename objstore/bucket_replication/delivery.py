@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import structlog
@@ -17,6 +18,7 @@ from msgspec import msgpack
 from objstore.bucket_replication.failures import RETRY_MS_MAX
 from objstore.bucket_replication.key_queues import KeyQueues
 from objstore.bucket_replication.sender import SENT_CAUSES, Sender, SenderParts, Work
+from objstore.bucket_replication.warehouse import WarehouseOrder
 from objstore.jobs.change_consumer import ChangeBatch, ChangeGap, ChangeHandler
 from objstore.model.bucket_replication import Replication, Scan, progress_of
 from objstore.model.changes import Cause, Cursor
@@ -58,7 +60,7 @@ class Delivery(ChangeHandler):
         self._progress = progress = progress_of(cursor.state)
         progress.unfinished = {number for number in progress.unfinished if number > cursor.position}
         progress.read_through = max(progress.read_through, cursor.position)
-        self._started: tuple[Sender, KeyQueues] | None = None
+        self._started: tuple[Sender, KeyQueues, WarehouseOrder] | None = None
         self._queued_changes: list[Work] = []
         self._queued_scan: deque[tuple[Work, _ScanPosition]] = deque()
         """Each with the position of its page."""
@@ -75,7 +77,9 @@ class Delivery(ChangeHandler):
                 await self._run(batch, *self._start(batch, replication))
         finally:
             self._queued_changes = [work for work in self._queued_changes if not work.is_done]
-            batch.unfinished = self._queued_changes[0].change if self._queued_changes else None
+            waiting = [work.change for work in self._queued_changes]
+            waiting += [self._started[2].held] if self._started else []
+            batch.unfinished = min(filter(None, waiting), key=lambda one: one.number, default=None)
             batch.state = msgpack.encode(self._progress)
 
     async def on_gap(self, gap: ChangeGap) -> None:
@@ -98,30 +102,39 @@ class Delivery(ChangeHandler):
         if self._started is not None:
             await self._started[1].stop()
 
-    def _start(self, batch: ChangeBatch, replication: Replication) -> tuple[Sender, KeyQueues]:
+    def _start(
+        self, batch: ChangeBatch, replication: Replication
+    ) -> tuple[Sender, KeyQueues, WarehouseOrder]:
         if self._started is None:
             parts, name = self._parts, self._destination
             sender = Sender(
                 parts.sending, batch.partition, name, self._progress, batch.bucket, replication
             )
             slots = parts.slots[name.partition("/")[0]]
-            self._started = sender, KeyQueues(sender, slots, self._wake)
-        sender, queues = self._started
+            order = WarehouseOrder(sender, self._start_scan)
+            self._started = sender, KeyQueues(sender, slots, self._wake), order
+        sender, queues, _ = self._started
         sender.bucket, sender.replication = batch.bucket, replication
         queues.start()
-        return sender, queues
+        return self._started
 
-    async def _run(self, batch: ChangeBatch, sender: Sender, queues: KeyQueues) -> None:
+    async def _run(
+        self, batch: ChangeBatch, sender: Sender, queues: KeyQueues, order: WarehouseOrder
+    ) -> None:
         progress, queued_max = self._progress, _QUEUED_MAX // batch.bucket.spread
         self._plan_scan(sender)
+        await order.plan()
         batch.is_deferred = queues.size >= queued_max
         if batch.changes and not batch.is_deferred:
-            await self._send_changes(batch, queues)
+            await self._send_changes(batch, queues, order)
         self._retry(queues)
         if self._has_pages and queues.size < queued_max // 2:
             await self._scan_page(sender, queues)
         self._save_scan()
-        batch.error = queues.error
+        await order.publish()
+        if queues.size < queued_max // 2:
+            self._queued_changes += await order.release(queues)
+        batch.error = queues.error or order.error
         times = [failure.retry_at for failure in progress.failures if failure.key not in queues]
         times += [progress.rescan_at] if progress.unlisted and not progress.scan else []
         if self._has_pages and queues.size < queued_max // 2:
@@ -129,12 +142,20 @@ class Delivery(ChangeHandler):
         elif times:
             wait_ms = min(times) - sender.parts.clock.now()
             batch.again_s = min(max(wait_ms, 0), RETRY_MS_MAX) / MS_PER_SECOND
+        if (again_s := order.again_s(has_room=queues.size < queued_max // 2)) is not None:
+            batch.again_s = again_s if batch.again_s is None else min(again_s, batch.again_s)
 
-    async def _send_changes(self, batch: ChangeBatch, queues: KeyQueues) -> None:
+    async def _send_changes(
+        self, batch: ChangeBatch, queues: KeyQueues, order: WarehouseOrder
+    ) -> None:
         """Skip what an earlier round has finished, because plain S3 would store it once more."""
         progress, works = self._progress, []
         for change in batch.changes:
-            if change.cause not in SENT_CAUSES or progress.has_finished(change.number):
+            if (
+                change.cause not in SENT_CAUSES
+                or order.holds(change)
+                or progress.has_finished(change.number)
+            ):
                 continue
             name, is_delete = (change.key, change.version_id), change.cause is Cause.DELETE
             if not change.origin:
@@ -176,6 +197,8 @@ class Delivery(ChangeHandler):
         self._progress.start_scan(wanted)
         self._scan_position, self._has_pages = None, True
         self._queued_scan.clear()
+        if self._started is not None:
+            self._started[2].restart()
 
     async def _scan_page(self, sender: Sender, queues: KeyQueues) -> None:
         catalog, where = sender.parts.catalog, (sender.bucket.bucket_id, sender.partition)
@@ -190,7 +213,14 @@ class Delivery(ChangeHandler):
                 end = RESERVED + names[-1][0] + RESERVED + names[-1][1].encode(), 0
         else:
             rows = await catalog.local_version_names(*where, start, _PAGE_ROWS)
-            works = [Work(row[:2], is_delete=False, scan=scan) for row in reversed(rows)]
+            keys = [start and start[0], *(row[0] for row in rows)]
+            # Only the first version of a key is current, and needs a check.
+            flags = [scan & ~int(Scan.CHECK) if a == b else scan for a, b in pairwise(keys)]
+            works = [
+                Work(row[:2], is_delete=False, scan=f)
+                for row, f in zip(rows, flags, strict=True)
+                if f
+            ][::-1]
             end = (rows[-1][0], rows[-1][2]) if len(rows) == _PAGE_ROWS else (RESERVED, 0)
         await queues.dispatch(works)
         self._progress.scanned += sum(not work.is_delete for work in works)

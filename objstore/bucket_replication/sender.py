@@ -33,10 +33,11 @@ from objstore.model.changes import Cause, Change
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Clock
-from objstore.model.merge import NO_ORIGIN
+from objstore.model.merge import NO_ORIGIN, Origin
 from objstore.model.names import PartitionId
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 from objstore.outbound.errors import OutboundError
 from objstore.service.grants import Grants
 from objstore.service.ports import Ids
@@ -109,7 +110,11 @@ class Sender:
             work.item = None
             if version is None and work.is_delete and not work.is_done:
                 deletions.append(work)
-            elif version is None or work.is_delete or not self._is_wanted(work, version):
+            elif version is None or work.is_delete:
+                self.progress.vanished += _was_file(work)
+            elif not self._is_wanted(work, version):
+                work.item = self._check(work, version)
+            elif version.is_delete_marker and self._is_held(work, version):
                 continue
             elif self._is_withheld(version):
                 marks.append((*work.name, True))
@@ -179,15 +184,37 @@ class Sender:
         scan, origin = work.scan, version.origin or NO_ORIGIN
         if not scan:
             return work.change is None or self.destination in origin.destinations
-        is_unread = origin.change > self.progress.read_through and not origin.is_replica
-        if is_unread and self.destination in origin.destinations:
+        if self._is_unread(origin):
             return False  # The log will name it, and plain S3 would then store it a second time.
+        if scan & Scan.DELETIONS and not version.is_delete_marker:
+            return self.destination in origin.failed
         if self.destination in (origin.destinations if scan & Scan.MISSED else origin.failed):
             return True
         rule = self.replication.rule_for(self.destination, version)
         if rule is None or scan & Scan.ALL:
             return rule is not None
         return bool(scan & Scan.EXISTING and rule.existing and not origin.is_replica)
+
+    def _is_unread(self, origin: Origin) -> bool:
+        is_unread = origin.change > self.progress.read_through and not origin.is_replica
+        return is_unread and self.destination in origin.destinations
+
+    def _check(self, work: Work, version: ObjectVersion) -> Item | None:
+        """Return the item that asks whether the destination has a file. It sends the file only if a rule has selected it."""
+        origin = version.origin or NO_ORIGIN
+        rule = work.scan & Scan.CHECK and self.replication.rule_for(self.destination, version)
+        if not rule or version.is_delete_marker or self._is_unread(origin):
+            return None
+        return Item(version, rule, may_create=self.destination in origin.destinations)
+
+    def _is_held(self, work: Work, deletion: ObjectVersion) -> bool:
+        """Return whether a scan must leave a deletion in a warehouse for later (`objstore.bucket_replication.warehouse`)."""
+        if not (work.scan and self.progress.checked):
+            return False
+        if work.scan & Scan.DELETIONS:
+            return (deletion.origin or NO_ORIGIN).change > self.progress.released
+        self.progress.held_scan |= work.scan & ~int(Scan.CHECK)
+        return True
 
     def _is_withheld(self, version: ObjectVersion) -> bool:
         """Return whether a version's rule is paused. If so, the next change of the settings starts a scan."""
@@ -228,7 +255,7 @@ class Sender:
             await self._submit(MarkDeletions, pending=tuple(work.name for work in missing))
             found |= await self._pending_tombstones(missing)
         for work, rule in rules.items():
-            if work in found or not work.scan:
+            if not work.scan or (work in found and not self._is_held(work, found[work])):
                 tombstone = _without_tags(found.get(work) or bare_version(*work.name))
                 work.item = Item(tombstone, rule, is_delete=True)
 
@@ -261,6 +288,8 @@ class Sender:
     def _needs_mark(self, work: Work, item: Item) -> bool:
         origin = item.version.origin or NO_ORIGIN
         is_changed = bool(item.error) != (self.destination in origin.failed)
+        if item.is_missing and work.scan:
+            return False
         if item.is_skipped:
             is_unsent = is_changed or bool(work.change or self.progress.scan & Scan.MISSED)
             return is_unsent and self.destination in origin.destinations
@@ -286,7 +315,11 @@ class Sender:
     def _count(self, work: Work, item: Item) -> None:
         progress, version = self.progress, item.version
         self.successes += not item.is_skipped
-        if not (item.is_skipped or item.is_delete or version.is_delete_marker or work.is_update):
+        if work.scan and (work.scan == Scan.CHECK or not item.may_create):
+            progress.lacking += (
+                item.is_missing and work.scan == progress.scan
+            )  # Not an earlier scan's.
+        elif not (item.is_skipped or item.is_delete or version.is_delete_marker or work.is_update):
             progress.sent += 1
             progress.sent_bytes += version.size
             if work.scan and work.scan & Scan.ALL:
@@ -305,6 +338,11 @@ class Sender:
             op_id=parts.ids.op(), at=parts.clock.now(), bucket_id=self.bucket.bucket_id, **fields
         )
         await parts.catalog.submit_to(self.partition, command)
+
+
+def _was_file(work: Work) -> bool:
+    is_marker = work.change is not None and work.change.is_delete_marker
+    return not (work.is_delete or work.is_done or is_marker or work.name[0] == ICEBERG_CATALOG_KEY)
 
 
 def _without_tags(tombstone: ObjectVersion) -> ObjectVersion:

@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from objstore.bucket_replication.transfer import Item, object_headers
 from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.bucket_replication import is_small
-from objstore.model.checksum import Checksum
+from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
 from objstore.model.objects import InlineBody, ObjectVersion
+from objstore.model.warehouse import REPLICA_OF, stamp_of
 from objstore.outbound.errors import OutboundError
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import (
@@ -52,6 +55,25 @@ class SiteWriter(Writer):
                 group, size = [], 0
         await self._send_small(group)
         await self._each([item for item in left if not item.is_done], self._send_large)
+
+    async def send_catalog(self, item: Item) -> None:
+        """Send the catalog object of a warehouse. It gets the destination's default retention."""
+        stamp = stamp_of(self._uploader.bucket, item.version)
+        user = tuple((dict(item.version.user) | {REPLICA_OF: stamp}).items())
+        item.version = replace(item.version, user=user, lock=None, tags=())
+        kind = EntryKind.FIRST_CATALOG if item.may_create else EntryKind.CATALOG
+        try:
+            entry = await self._read_entry(item)
+            if entry.checksum and entry.checksum.type is ChecksumType.COMPOSITE:
+                entry = replace(entry, checksum=None)
+            await self._post([(item, replace(entry, kind=kind))])
+        except ObjstoreError as error:
+            item.finish(f"the source cannot be read: {error}")
+        except OutboundError as error:
+            if error.retryable or is_outage(error):
+                raise
+            is_old = error.status == 400 and "catalog" in str(error)
+            item.finish("the destination is an older objstore; upgrade it" if is_old else error)
 
     async def _release_locks(self, deletions: Sequence[Item]) -> None:
         """Send the last lock changes of deleted versions. If one is rejected, the deletion then reports the lock."""
@@ -133,7 +155,7 @@ class SiteWriter(Writer):
             elif error.status == 200:  # The destination has a later null version.
                 item.is_done = item.is_skipped = True
             elif error.code == "NoSuchVersion":
-                item.is_done = not item.may_create
+                item.is_done = item.is_missing = not item.may_create
             elif is_outage(error):
                 outage = error
             else:

@@ -72,6 +72,8 @@ class Item:
     """Whether the destination cannot take it, because it is no longer the current version."""
     is_unsupported: bool = False
     """Whether the destination can never carry out this deletion."""
+    is_missing: bool = False
+    """Whether the destination lacks it, and `may_create` is False."""
     error: str = ""
 
     def finish(self, error: object = "") -> None:

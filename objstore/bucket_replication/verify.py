@@ -22,6 +22,7 @@ from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey, VersionId, is_version_id
 from objstore.model.objects import ObjectVersion
+from objstore.model.warehouse import is_reserved
 from objstore.outbound.errors import OutboundError
 from objstore.tasks import gather
 
@@ -145,6 +146,10 @@ class Verification:
     ) -> None:
         version = await self._find(key, version_id)
         if version is None:
+            return
+        if is_reserved(self._bucket, key):
+            if is_latest and not version.is_delete_marker:
+                self._record(key, version_id, await self._comparison.compare_catalog(version))
             return
         if not self._is_expected(version):
             self.results.not_covered += 1

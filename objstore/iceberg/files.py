@@ -20,7 +20,7 @@ from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Clock
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, Conditions, Identity, ObjectVersion, SystemMetadata
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.warehouse import BASE, ICEBERG_CATALOG_KEY, base_of
 from objstore.observability import audit
 from objstore.policy.caller import Caller, account_caller
 from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
@@ -71,6 +71,8 @@ class BucketFiles:
     request_id: str = ""
     is_dropping: bool = False
     """Quotas do not apply to the catalog object then, so that a client can drop tables to free space."""
+    catalog_base: str = ""
+    """From the last read of the catalog object. Bucket replication needs it in the next version."""
 
     def __post_init__(self) -> None:
         pin = self.caller.pin
@@ -137,6 +139,7 @@ class BucketFiles:
         request = GetObjectInput(self.bucket.name, ICEBERG_CATALOG_KEY, conditions=conditions)
         stream = await self.services.handlers["get_object"](self._own_call(), request)
         content = None if stream.head.is_not_modified else await self._content(stream, bytes_max)
+        self.catalog_base = base_of(stream.head.version)
         return stream.head.version, content
 
     async def write_catalog(self, data: bytes, etag: str | None) -> str:
@@ -145,13 +148,21 @@ class BucketFiles:
         call = self._own_call()
         if self.is_dropping:
             call = replace(call, bucket=replace(self.bucket, quota=None), holds_quota=True)
-        return await self._put(call, ICEBERG_CATALOG_KEY, data, conditions)
+        new = replace(_JSON, user=((BASE, self.catalog_base),)) if self.catalog_base else _JSON
+        return await self._put(call, ICEBERG_CATALOG_KEY, data, conditions, new)
 
-    async def _put(self, call: Call, key: ObjectKey, data: bytes, conditions: Conditions) -> str:
+    async def _put(
+        self,
+        call: Call,
+        key: ObjectKey,
+        data: bytes,
+        conditions: Conditions,
+        new: NewObject = _JSON,
+    ) -> str:
         body = StoredSource(one_piece(data), len(data), self.services.hash_pool)
         # Object lock asks clients for a checksum. These bytes never crossed a network.
         call = replace(call, body=body, has_content_md5=True)
-        request = PutObjectInput(self.bucket.name, key, _JSON, conditions)
+        request = PutObjectInput(self.bucket.name, key, new, conditions)
         etag: str = (await self.services.handlers["put_object"](call, request)).etag
         return etag
 

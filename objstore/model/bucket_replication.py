@@ -70,7 +70,7 @@ class ReplicationRule(Struct, frozen=True, array_like=True):
     def matches(self, version: ObjectVersion) -> bool:
         wanted = self.filter
         if version.key == ICEBERG_CATALOG_KEY:
-            return False  # It could arrive before the files that it points to.
+            return False  # `objstore.bucket_replication.warehouse` sends it after its files.
         return version.key.startswith((wanted.prefix or "").encode()) and (
             not wanted.tags or all(tag in version.tags for tag in wanted.tags)
         )
@@ -140,6 +140,13 @@ class Replication(Struct, frozen=True, array_like=True, dict=True):
         rule = self.matching_rule(destination, version)
         return rule if rule is not None and rule.covers(version) else None
 
+    def due_catalog(self, destination: str, current: ObjectVersion | None) -> ObjectVersion | None:
+        """Return the current catalog object of a warehouse, if a destination should have it. Only a resync sends a replica."""
+        if current is None or current.is_delete_marker:
+            return None
+        is_resynced = dict(self.resyncs).get(destination, 0) > current.last_modified
+        return current if is_resynced or not (current.origin or NO_ORIGIN).is_replica else None
+
     def due_scan(self, destination: str, progress: Progress) -> Scan:
         """Return the scan that new rules or a resync request call for and that has not started yet."""
         wanted = Scan(0)
@@ -159,6 +166,10 @@ class Scan(IntFlag):
     EXISTING = 4
     ALL = 8
     """All that a rule covers, including replicas."""
+    CHECK = 16
+    """Also counts the current objects of a warehouse that the destination lacks."""
+    DELETIONS = 32
+    """Limits the other flags to the deletions that their earlier scan has held back in a warehouse."""
 
 
 class Failure(Struct, frozen=True, array_like=True):
@@ -201,16 +212,36 @@ class Progress(Struct, array_like=True):
     resynced: int = 0
     """The part of `sent` that belongs to the last resync."""
     resynced_bytes: int = 0
+    checked: str = ""
+    """The rules and the catalog's base at the last `Scan.CHECK`. Once it is set, deletions wait for the catalog."""
+    lacking: int = 0
+    """The result of that scan."""
+    vanished: int = 0
+    """The number of versions that were deleted before they could be sent. An earlier catalog may need them."""
+    released: int = 0
+    """The position up to which deletions may be sent."""
+    held_scan: int = 0
+    """The flags of the scans that have held deletions back."""
+    catalog_date: int = 0
+    """The date of the last catalog version that the destination has acknowledged. Only the catalog's partition sets it."""
+    catalog_error: str = ""
+
+    def has_sent(self, position: int) -> bool:
+        """Return whether every write up to a position has been sent or has failed."""
+        is_read = self.read_through >= position and not self.scan
+        return is_read and all(number > position for number in self.unfinished)
 
     def has_finished(self, change: int) -> bool:
         return change <= self.read_through and change not in self.unfinished
 
     def start_scan(self, wanted: Scan) -> None:
         """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them again."""
-        self.scan = int(self.scan | wanted)
+        self.scan = int(self.scan & ~int(Scan.DELETIONS) | wanted)
         self.after, self.scanned, self.unlisted = None, 0, 0
+        if self.scan & Scan.CHECK:
+            self.lacking = 0
         self.paused_revision = 0
-        if self.scan & Scan.ALL:
+        if self.scan & Scan.ALL and not self.scan & Scan.DELETIONS:
             self.resynced = self.resynced_bytes = 0
 
 

@@ -7,13 +7,26 @@ from typing import Final
 from msgspec import Struct
 
 from objstore.model.names import ObjectKey
-from objstore.model.objects import BucketRecord
+from objstore.model.objects import BucketRecord, ObjectVersion
 
-__all__ = ["ICEBERG_CATALOG_KEY", "SUBRESOURCE", "Warehouse", "is_reserved", "is_warehouse"]
+__all__ = [
+    "BASE",
+    "ICEBERG_CATALOG_KEY",
+    "REPLICA_OF",
+    "SUBRESOURCE",
+    "Warehouse",
+    "base_of",
+    "is_reserved",
+    "is_warehouse",
+    "stamp_of",
+]
 
 SUBRESOURCE: Final = "iceberg"
 ICEBERG_CATALOG_KEY: Final = ObjectKey(b".objstore/iceberg-catalog.json")
 """Holds the namespaces and table pointers of a warehouse."""
+REPLICA_OF: Final = "replica-of"
+BASE: Final = "base"
+"""The names of the catalog object's user metadata, which holds stamps."""
 
 
 class Warehouse(Struct, frozen=True, array_like=True):
@@ -30,3 +43,18 @@ def is_warehouse(bucket: BucketRecord) -> bool:
 def is_reserved(bucket: BucketRecord, key: bytes) -> bool:
     """Return whether only the Iceberg catalog and restores may change an object."""
     return key == ICEBERG_CATALOG_KEY and is_warehouse(bucket)
+
+
+def stamp_of(bucket: BucketRecord, catalog: ObjectVersion) -> str:
+    """Return the identity of a catalog version on all sites. The stamps of one bucket sort by time."""
+    return _replica_stamp(catalog) or f"{bucket.bucket_id.hex()}-{catalog.last_modified:015d}"
+
+
+def base_of(catalog: ObjectVersion) -> str:
+    """Return the stamp of the last replica that a catalog version is, or builds on. Empty if there is none."""
+    return _replica_stamp(catalog) or dict(catalog.user).get(BASE, "")
+
+
+def _replica_stamp(catalog: ObjectVersion) -> str:
+    is_replica = catalog.origin is not None and catalog.origin.is_replica
+    return dict(catalog.user).get(REPLICA_OF, "") if is_replica else ""

@@ -47,6 +47,10 @@ class EntryKind(Enum):
     UPDATE = "update"
     """Merges tags and lock into a version that is already there."""
     DELETE = "delete"
+    FIRST_CATALOG = "first-catalog"
+    """Creates or replaces the catalog object of an Iceberg warehouse."""
+    CATALOG = "catalog"
+    """Only replaces it."""
 
 
 class MergeEntry(msgspec.Struct, frozen=True, array_like=True):

@@ -17,6 +17,7 @@ from objstore.model.changes import Actor
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import digest_of
 from objstore.model.errors import (
+    BadDigest,
     BadRequestError,
     CorruptRecord,
     ObjstoreError,
@@ -24,10 +25,11 @@ from objstore.model.errors import (
 from objstore.model.merge import REPLICA_ORIGIN, Provenance
 from objstore.model.names import NULL_VERSION, ObjectKey
 from objstore.model.objects import ObjectVersion, with_provenance
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 from objstore.s3.decode import unsupported
 from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_code
-from objstore.s3.inputs import DeleteObjectInput, PutObjectInput
+from objstore.s3.inputs import DeleteObjectInput, NewObject, PutObjectInput
 from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import EntryKind, MergeBatch, MergeEntry, MergeOutcome, check_headers
 from objstore.s3.outputs import DeleteObjectOutput, PutObjectOutput
@@ -39,7 +41,8 @@ from objstore.service.quota import judge_room
 from objstore.service.reading import one_piece
 from objstore.service.replica_check import require_same_version
 from objstore.service.versions import shown_id
-from objstore.service.writes.objects import Merge, ObjectWriter
+from objstore.service.warehouse_replica import replacement_conditions
+from objstore.service.writes.objects import Merge, ObjectWriter, Replica
 from objstore.service.writes.path import WritePath
 
 __all__ = ["MergeService"]
@@ -78,7 +81,7 @@ class _SmallBody:
 class MergeService:
     """PutObject and DeleteObject with merge headers, and MergeVersions."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - its dependencies
         self,
         catalog: Catalog,
         writes: WritePath,
@@ -86,7 +89,10 @@ class MergeService:
         ids: Ids,
         keys: DataKeys,
         hash_pool: Executor,
+        check_catalog: Callable[[bytes, str], Awaitable[None]],
     ) -> None:
+        """`check_catalog` raises unless the data is a valid Iceberg catalog object for the named bucket."""
+        self._check_catalog = check_catalog
         self._catalog = catalog
         self._ingest = ingest
         self._ids = ids
@@ -173,6 +179,9 @@ class MergeService:
             entry.headers,
         )
         call = replace(call, permission=permission)
+        if kind in {EntryKind.FIRST_CATALOG, EntryKind.CATALOG}:
+            await self._apply_catalog(call, key, entry)
+            return _MERGED
         if provenance.is_replica and not await self._admits_replica(call, key, entry, provenance):
             return _SUPERSEDED
         if kind is EntryKind.MARKER:
@@ -212,10 +221,7 @@ class MergeService:
 
     async def _apply_object(self, call: Call, entry: MergeEntry, provenance: Provenance) -> None:
         key = ObjectKey(entry.key.encode())
-        unsupported.refuse(entry.headers, unsupported.WRITE_HEADERS)
-        new = new_object(entry.headers)
-        if new.sse is not None and new.sse.customer_key is not None:
-            raise BadRequestError("A batch cannot carry customer keys. Use PutObject.")
+        new = _new_object(entry)
         merge = Merge(provenance, entry.stamps, entry.checksum)
         if entry.kind is EntryKind.UPDATE:
             version = ObjectVersion(
@@ -228,11 +234,27 @@ class MergeService:
             )
             await self._commit(call, merge.applied_to(version), is_update=True)
             return
-        source: BodySource = _SmallBody(entry.body)
-        if len(entry.body) > _SMALL_BYTES_MAX:
-            source = StoredSource(one_piece(entry.body), len(entry.body), self._hash_pool)
         algorithm = entry.checksum.algorithm if entry.checksum else ChecksumAlgorithm.CRC64NVME
-        await self._writer.write(call, key, new, source, algorithm, merge)
+        await self._writer.write(call, key, new, self._body(entry), algorithm, merge)
+
+    async def _apply_catalog(self, call: Call, key: ObjectKey, entry: MergeEntry) -> None:
+        if key != ICEBERG_CATALOG_KEY:
+            raise BadRequestError(
+                f"A catalog entry must have the key {ICEBERG_CATALOG_KEY.decode()}."
+            )
+        if (sent := entry.checksum) and sent.digest != digest_of(sent.algorithm, entry.body):
+            raise BadDigest("The checksum of the entry does not match its body.")
+        new, may_create = _new_object(entry), entry.kind is EntryKind.FIRST_CATALOG
+        current = (await self._catalog.find(call.bucket, key, with_data=False)).version
+        if how := replacement_conditions(call.bucket, current, new.user, may_create=may_create):
+            await self._check_catalog(entry.body, call.bucket.name)
+            call, algorithm = replace(call, may_write_reserved=True), ChecksumAlgorithm.CRC64NVME
+            await self._writer.write(call, key, new, self._body(entry), algorithm, Replica(how))
+
+    def _body(self, entry: MergeEntry) -> BodySource:
+        if len(entry.body) > _SMALL_BYTES_MAX:
+            return StoredSource(one_piece(entry.body), len(entry.body), self._hash_pool)
+        return _SmallBody(entry.body)
 
     async def _put_marker(self, call: Call, key: ObjectKey, provenance: Provenance) -> None:
         marker = ObjectVersion(
@@ -250,6 +272,14 @@ class MergeService:
             actor=call.actor(),
         )
         await self._writes.commit(call, command)
+
+
+def _new_object(entry: MergeEntry) -> NewObject:
+    unsupported.refuse(entry.headers, unsupported.WRITE_HEADERS)
+    new = new_object(entry.headers)
+    if new.sse is not None and new.sse.customer_key is not None:
+        raise BadRequestError("A batch cannot carry customer keys. Use PutObject.")
+    return new
 
 
 def _diverted(plain: Handler, merge: Callable[..., Awaitable[Any]]) -> Handler:

@@ -19,7 +19,6 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.testing import S3Server
-from objstore.testing.warehouses import open_catalog
 from tests.kit.clients.bucket_replication import (
     OFF,
     ON,
@@ -30,7 +29,6 @@ from tests.kit.clients.bucket_replication import (
     rule,
     set_target,
     status,
-    wait_for_delivery,
 )
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.waiting import wait_until
@@ -111,21 +109,6 @@ def write_samples(s3, bucket, first="ü/../a b+c"):
     upload_parts(s3, bucket, "parts", ChecksumAlgorithm="CRC32")
     upload_parts(s3, bucket, "sse-parts", ServerSideEncryption="AES256")
     return [first, "empty", "large", "sse", "kms", "parts", "sse-parts"]
-
-
-def test_the_files_of_a_warehouse_are_replicated_without_its_catalog(link):
-    from pyiceberg.schema import Schema
-
-    bucket = new_bucket(link.one, link.two)
-    replicate(link.one, bucket, "peer")
-    with open_catalog(link.a, bucket) as catalog, open_catalog(link.b, bucket) as replica:
-        catalog.create_namespace("db")
-        table = catalog.create_table("db.t", Schema())
-        wait_for_delivery(link.a, bucket)
-        assert replica.list_namespaces() == []
-        replica.create_namespace("db")
-        registered = replica.register_table("db.t", table.metadata_location)
-        assert registered.metadata.table_uuid == table.metadata.table_uuid
 
 
 def test_replicas_equal_their_sources(link):

@@ -35,6 +35,8 @@ _REMEDIES: Final = {
     "replicates version deletions back, first copy the version to a new one at the source.",
     ("tags", "lock"): "set the source's values on the replica.",
     ("extra", "order"): "delete the versions that only the destination has.",
+    ("catalog",): "`objstore-node replication status {bucket}` shows what the catalog waits for. If it shows nothing, "
+    "and the destination has no commits of its own, resync.",
     ("unverified",): "correct the cause. For a store with its own version IDs, add --current-only.",
 }  # fmt: skip
 
@@ -74,7 +76,9 @@ async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
     destinations = report["destinations"]
     lines = [line for one in destinations for line in _status_lines(one)]
     echo_response(report, lines or ["The bucket has no replication rules."], is_json=is_json)
-    return int(any(one["error"] or one["failed"] for one in destinations))
+    return int(
+        any(one["error"] or one["failed"] or one.get("catalog_error") for one in destinations)
+    )
 
 
 def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
@@ -86,6 +90,8 @@ def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
         yield f"  Scanning: {counted(one['scanned'], 'version')} so far"
     if one["error"]:
         yield f"  Error: {one['error']}"
+    if one.get("catalog") == "waiting":
+        yield f"  The Iceberg catalog is missing or stale: {one['catalog_error'] or 'it follows its files'}"
     if one["lost_deletes"]:
         yield f"  Up to {counted(one['lost_deletes'], 'version deletion')} will not be sent. `replication verify` lists them."
     for failure in one["failures"]:

@@ -60,7 +60,7 @@ export const writeFeed = (bucket, seconds) =>
   });
 
 /**
- * @typedef {Consumer & {is_scanning: boolean, scanned: number, failed: number, lost_deletes: number,
+ * @typedef {Consumer & {is_scanning: boolean, scanned: number, failed: number, lost_deletes: number, catalog_error: string,
  *   failures: {key: string, cause: string, attempts: number}[]}} Destination
  */
 

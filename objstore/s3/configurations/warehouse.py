@@ -13,4 +13,5 @@ __all__ = ["WAREHOUSE"]
 WAREHOUSE: Final = ConfigurationKind[Warehouse](
     subresource=SUBRESOURCE,
     codec=RecordCodec(Warehouse, version=1),
+    consumers=lambda _: (),  # The new settings revision wakes bucket replication in every partition.
 )

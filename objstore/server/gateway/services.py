@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from functools import partial
@@ -16,7 +17,7 @@ from objstore.iam.directory import Directory
 from objstore.iam.principals import PrincipalIds
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD, STANDALONE_SPREAD
-from objstore.model.errors import check
+from objstore.model.errors import BadRequestError, check
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
@@ -169,7 +170,7 @@ class Services:
         self.restore_writer = partial(
             RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, hash_pool, ids
         )
-        self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool)
+        self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool, _check_catalog)
         return (
             self._merges,
             ObjectService(catalog, writes, ingest, reader, ids, keys),
@@ -212,3 +213,12 @@ class Services:
             )
             found[row.handler] = methods[0]
         return self._locks.with_checks(self._merges.with_merges(found))
+
+
+async def _check_catalog(data: bytes, bucket: str) -> None:
+    from objstore.iceberg import errors, state  # noqa: PLC0415 - loaded on first use
+
+    try:
+        await asyncio.to_thread(lambda: state.decode_state(data, bucket).validate())
+    except errors.CatalogError as error:
+        raise BadRequestError(error.message) from error

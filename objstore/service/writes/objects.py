@@ -33,7 +33,7 @@ from objstore.service.ports import BodySource, Call, Ids
 from objstore.service.versions import key_text
 from objstore.service.writes.path import WritePath
 
-__all__ = ["Merge", "ObjectWriter", "judge_early"]
+__all__ = ["Merge", "ObjectWriter", "Replica", "judge_early"]
 
 
 class Merge(NamedTuple):
@@ -52,6 +52,12 @@ class Merge(NamedTuple):
         return replace(with_provenance(version, self.provenance), origin=origin)
 
 
+class Replica(NamedTuple):
+    """A conditional write of a replica, which gets a new version ID and date."""
+
+    conditions: Conditions
+
+
 class ObjectWriter:
     """Applies the default attributes and the default encryption to a new object."""
 
@@ -68,7 +74,7 @@ class ObjectWriter:
         new: NewObject,
         source: BodySource,
         algorithm: ChecksumAlgorithm,
-        how: Conditions | Merge,
+        how: Conditions | Merge | Replica,
     ) -> tuple[ObjectVersion, Written]:
         """Return the proposed version and the catalog's result. A write has conditions or is a merge, never both."""
         bucket, ingest = call.bucket, self._ingest
@@ -93,6 +99,8 @@ class ObjectWriter:
                 checksum=taken.digests.full_object(algorithm),
             )
             kind = PutVersion
+            if isinstance(how, Replica):
+                version, how = replace(version, origin=Origin(is_replica=True)), how.conditions
             if isinstance(how, Merge):
                 kind, version, how = MergeVersion, how.applied_to(version), Conditions()
             command = kind(

@@ -137,6 +137,7 @@ export function ReplicationStatus({ bucket }) {
       { ...destination, key: name, isBusy: isScanning, actions: [{ text: `${t("resync")}…`, icon: "retry", run }] },
       isScanning && h("p", null, t("dry-run.progress", { count: scanned })),
       lost > 0 && h("p", null, t("replication.lost", { count: lost })),
+      destination.catalog_error && h("p", null, `Iceberg: ${destination.catalog_error}`),
       rows.length > 0 && h(KeyTable, { caption: t("pitr.count.failed"), columns: [t("cause"), t("replication.attempts")], rows }),
     );
   };

@@ -1,0 +1,38 @@
+"""The receiving side of a replicated Iceberg catalog object (`docs/formats/iceberg.md`).
+
+It is a conditional write and not a merge: the later of two catalogs may lack commits of the earlier one, so dates cannot decide.
+"""
+
+from __future__ import annotations
+
+from objstore.model.errors import BadRequestError
+from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, UserMetadata
+from objstore.model.warehouse import BASE, REPLICA_OF, stamp_of
+
+__all__ = ["replacement_conditions"]
+
+
+def replacement_conditions(
+    bucket: BucketRecord, current: ObjectVersion | None, sent: UserMetadata, *, may_create: bool
+) -> Conditions | None:
+    """Return the conditions of the write, or None if the bucket has this catalog. Raise if the write could lose a commit."""
+    fields = dict(sent)
+    source, _, date = (stamp := fields.get(REPLICA_OF, "")).partition("-")
+    if not (source and date):
+        raise BadRequestError(f"A catalog entry needs x-amz-meta-{REPLICA_OF}.")
+    if current is None or current.is_delete_marker:
+        if not may_create:
+            raise BadRequestError(
+                "The destination has lost its catalog, and may have lost files too. "
+                f"Run `objstore-node replication resync {bucket.name}` at the source."
+            )
+        return Conditions(if_none_match=True)
+    ours = stamp_of(bucket, current)
+    if ours == stamp:
+        return None
+    if ours != fields.get(BASE) and not (ours.startswith(f"{source}-") and ours < stamp):
+        raise BadRequestError(
+            "The destination's catalog has changes that the source lacks, so it is kept. Replicate from "
+            "the destination instead, or empty it and resync. See Failover in docs/iceberg.md."
+        )
+    return Conditions(if_match=current.etag)
