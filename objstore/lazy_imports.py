@@ -2,7 +2,7 @@
 
 A server preloads every module that it can need later. Otherwise an in-place upgrade would mix two releases in one process. So a
 module that is imported inside a function after the start must be listed here, which a test checks. Only the optional extras
-(botocore, broker clients, pyarrow and PyIceberg) are not preloaded, because they are large and import nothing of ours.
+(botocore, broker clients and pyarrow) are not preloaded, because they are large and import nothing of ours.
 
 Use a lazily loaded library through its `_LazyModule`, or call `load` before importing a module that imports it. If two threads
 import a package with circular imports, one can see a partly initialized module, so `load` holds a lock for the package.

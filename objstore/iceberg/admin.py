@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from importlib.util import find_spec
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct, structs
@@ -18,7 +17,6 @@ from objstore.iceberg.client_settings import client_settings
 from objstore.iceberg.description import TableDescription, describe
 from objstore.iceberg.errors import CatalogError
 from objstore.iceberg.files import BucketFiles, ObjectServices
-from objstore.iceberg.metadata import INSTALL_HINT
 from objstore.iceberg.names import SEPARATOR, TableName, checked_namespace, folder_of
 from objstore.iceberg.rollback import NewTableRollback, Rollbacks, TableRollback
 from objstore.iceberg.routes import ROOT
@@ -184,8 +182,6 @@ class WarehousesApi:
         return await self._status(files, warehouse)
 
     async def _put(self, principal: AdminPrincipal, request: NewWarehouse) -> WarehouseStatus:
-        if await asyncio.to_thread(find_spec, "pyiceberg") is None:
-            raise ConsoleError(409, "ExtraNotInstalled", INSTALL_HINT)
         bucket, configurations = await self._bucket(request), self._configurations
         principal.require(_CONFIGURE, bucket)
         files = self._files(principal, bucket)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any, Final
 
 from msgspec import Struct
 
-from objstore.iceberg.metadata import reading
+from objstore.iceberg.documents import Json
+from objstore.iceberg.metadata.commits import read_table, reading
+from objstore.iceberg.metadata.schemas import NESTED, Column
 
 __all__ = ["TableDescription", "describe"]
 
@@ -50,39 +51,45 @@ class TableDescription(Struct, frozen=True, kw_only=True):
 
 
 def describe(document: bytes, uri: str) -> TableDescription:
-    with reading(document) as table:
-        schema = table.schema()
-        newest = sorted(table.snapshots, key=lambda one: one.timestamp_ms)[::-1][:SNAPSHOTS_MAX]
+    with reading(uri):
+        table = read_table(document, 0)
+        table.require_loadable()
+        columns, spec = table.columns(), table.specs.get(table.document["default-spec-id"])
+        names = {number: column.path for number, column in columns.by_id.items()}
+        newest = sorted(table.snapshots.values(), key=lambda one: one["timestamp-ms"])[::-1]
         return TableDescription(
-            location=table.location,
+            location=table.document["location"],
             metadata_location=uri,
-            format_version=table.format_version,
-            columns=list(_columns(schema.fields, "")),
-            partitioning=[
-                f"{field.transform}({schema.find_column_name(field.source_id)})"
-                for field in table.spec().fields
+            format_version=table.version,
+            columns=[
+                _column(one)
+                for one in columns.all
+                if all(parent.kind == "struct" for parent in one.ancestors())
             ],
+            partitioning=[f"{f['transform']}({names.get(f['source-id'])})" for f in spec["fields"]],
             properties=table.properties,
-            snapshots_count=len(table.snapshots),
-            snapshots=[_snapshot(table, one) for one in newest],
+            snapshots_count=len(newest),
+            snapshots=[_snapshot(one, table.refs) for one in newest[:SNAPSHOTS_MAX]],
         )
 
 
-def _columns(fields: Any, parent: str) -> Iterator[TableColumn]:
-    for field in fields:
-        kind, name = field.field_type, parent + field.name
-        shown = "struct" if kind.is_struct else str(kind)
-        yield TableColumn(field.field_id, name, shown, field.required, field.doc or "")
-        if kind.is_struct:
-            yield from _columns(kind.fields, f"{name}.")
+def _column(column: Column) -> TableColumn:
+    field = column.field
+    shown = "struct" if column.kind == "struct" else _type_text(field["type"])
+    return TableColumn(field["id"], column.path, shown, field["required"], field.get("doc") or "")
 
 
-def _snapshot(table: Any, snapshot: Any) -> TableSnapshot:
-    summary = {} if snapshot.summary is None else snapshot.summary.ser_model()
-    return TableSnapshot(
-        str(snapshot.snapshot_id),
-        snapshot.timestamp_ms,
-        summary.pop("operation", ""),
-        sorted(name for name, ref in table.refs.items() if ref.snapshot_id == snapshot.snapshot_id),
-        {name: str(value) for name, value in summary.items()},
-    )
+def _type_text(kind: Any) -> str:
+    if isinstance(kind, str):
+        return kind
+    parts = [_type_text(kind[name]) for name in NESTED[kind["type"]]]
+    if kind["type"] == "struct":
+        parts = [f"{one['name']}: {_type_text(one['type'])}" for one in kind["fields"]]
+    return f"{kind['type']}<{', '.join(parts)}>"
+
+
+def _snapshot(snapshot: Json, refs: dict[str, Json]) -> TableSnapshot:
+    summary, number = dict(snapshot.get("summary", {})), snapshot["snapshot-id"]
+    names = sorted(name for name, ref in refs.items() if ref["snapshot-id"] == number)
+    operation = summary.pop("operation", "")
+    return TableSnapshot(str(number), snapshot["timestamp-ms"], operation, names, summary)

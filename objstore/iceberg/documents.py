@@ -14,8 +14,10 @@ __all__ = [
     "BODY_BYTES_MAX",
     "CommitTable",
     "CommitTransaction",
+    "CommitView",
     "CreateNamespace",
     "CreateTable",
+    "CreateView",
     "Identifier",
     "Json",
     "RegisterTable",
@@ -30,7 +32,8 @@ Json = dict[str, Any]
 BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 DEPTH_MAX: Final = 100
 """Each nested struct of a schema takes three levels."""
-UPDATES_MAX: Final = 10_000
+KEY_BYTES_MAX: Final = 50_000
+"""The longest key of a JSON object that Java reads."""
 TRANSACTION_TABLES_MAX: Final = 100
 
 
@@ -40,8 +43,8 @@ class Identifier(Struct, frozen=True):
     namespace: Namespace
     name: str
 
-    def checked(self) -> TableName:
-        return TableName(checked_namespace(self.namespace), checked_name(self.name))
+    def checked(self, *, is_view: bool = False) -> TableName:
+        return TableName(checked_namespace(self.namespace), checked_name(self.name), is_view)
 
 
 class CreateNamespace(Struct, frozen=True):
@@ -70,8 +73,18 @@ class CreateTable(Struct, frozen=True, rename="kebab"):
     properties: dict[str, str] | None = None
 
 
+class CreateView(Struct, frozen=True, rename="kebab"):
+    """The body of createView."""
+
+    name: str
+    schema: Json
+    view_version: Json
+    location: str | None = None
+    properties: dict[str, str] | None = None
+
+
 class RegisterTable(Struct, frozen=True, rename="kebab"):
-    """The body of registerTable."""
+    """The body of registerTable and registerView."""
 
     name: str
     metadata_location: str
@@ -79,7 +92,7 @@ class RegisterTable(Struct, frozen=True, rename="kebab"):
 
 
 class RenameTable(Struct, frozen=True):
-    """The body of renameTable."""
+    """The body of renameTable and renameView."""
 
     source: Identifier
     destination: Identifier
@@ -88,9 +101,15 @@ class RenameTable(Struct, frozen=True):
 class CommitTable(Struct, frozen=True):
     """The body of updateTable, and one change of a transaction."""
 
-    requirements: Annotated[list[Json], Meta(max_length=UPDATES_MAX)]
-    updates: Annotated[list[Json], Meta(max_length=UPDATES_MAX)]
+    updates: list[Json]
+    requirements: list[Json]
     identifier: Identifier | None = None
+
+
+class CommitView(CommitTable, frozen=True):
+    """The body of replaceView."""
+
+    requirements: list[Json] = []
 
 
 class CommitTransaction(Struct, frozen=True, rename="kebab"):
@@ -105,7 +124,7 @@ def parse(body: bytes, kind: type[T]) -> T:
     """Decode a JSON document. Raises `BadRequest`."""
     try:
         document = msgspec.json.decode(body)
-        _check_depth(document)
+        _check_limits(document)
         return msgspec.convert(document, kind)
     except RecursionError as error:
         raise BadRequest(f"The JSON is nested more than {DEPTH_MAX} levels deep.") from error
@@ -113,11 +132,14 @@ def parse(body: bytes, kind: type[T]) -> T:
         raise BadRequest(f"Malformed JSON document: {error}") from error
 
 
-def _check_depth(document: object) -> None:
+def _check_limits(document: object) -> None:
     level = [document]
     for _ in range(DEPTH_MAX + 1):
         containers = [one for one in level if isinstance(one, dict | list)]
         if not containers:
             return
+        keys = (key for one in containers if isinstance(one, dict) for key in one)
+        if any(len(key.encode()) > KEY_BYTES_MAX for key in keys):
+            raise BadRequest(f"A key of a JSON object is longer than {KEY_BYTES_MAX:,} bytes.")
         level = [c for one in containers for c in (one.values() if isinstance(one, dict) else one)]
     raise RecursionError

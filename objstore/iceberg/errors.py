@@ -23,7 +23,6 @@ __all__ = [
     "NoSuchWarehouse",
     "NotAuthorized",
     "NotFound",
-    "NotInstalled",
     "ServiceUnavailable",
     "UnprocessableEntity",
     "Unsupported",
@@ -88,7 +87,7 @@ class NoSuchTable(NotFound):
 
 
 class NoSuchView(NotFound):
-    """The catalog has no views."""
+    """The view does not exist."""
 
     type = "NoSuchViewException"
 
@@ -133,12 +132,6 @@ class CommitStateUnknown(CatalogError):
     """The change may have been applied. Clients keep its files."""
 
     type = "CommitStateUnknownException"
-
-
-class NotInstalled(CatalogError):
-    """The server lacks PyIceberg."""
-
-    status, type = 501, "NotImplementedException"
 
 
 class ServiceUnavailable(CatalogError):

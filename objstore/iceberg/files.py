@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.iceberg.errors import BadRequest, Forbidden
 from objstore.iceberg.names import uri_of
 from objstore.model.errors import AccessDenied, NoSuchKey
@@ -58,6 +59,7 @@ class ObjectServices:
     find_encryption: FindEncryption
     hash_pool: Executor
     clock: Clock
+    features: FeatureGate
 
 
 @dataclass(slots=True)

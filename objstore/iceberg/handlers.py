@@ -11,11 +11,11 @@ import msgspec
 
 from objstore.iam.sessions import Sessions
 from objstore.iceberg import documents
-from objstore.iceberg.documents import CommitTable, Json, parse
+from objstore.iceberg.documents import CommitTable, CommitView, CreateTable, CreateView, Json, parse
 from objstore.iceberg.dropping import drop_table
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.files import BucketFiles
-from objstore.iceberg.names import SEPARATOR, TableName, checked_name, checked_namespace
+from objstore.iceberg.names import SEPARATOR, TableName, checked_namespace
 from objstore.iceberg.namespaces import Namespaces
 from objstore.iceberg.routes import ENDPOINTS, Target
 from objstore.iceberg.state import Table
@@ -43,6 +43,10 @@ class Request:
     """The URL at which the client reaches S3."""
 
     @property
+    def is_view(self) -> bool:
+        return self.target.route.is_view
+
+    @property
     def storage_config(self) -> dict[str, str]:
         return storage_config(self.files, self.endpoint)
 
@@ -53,7 +57,7 @@ class Request:
 
 
 class Handlers:
-    """One method for each route, named as in the route table."""
+    """One method for each route, named as in the route table. Those of tables also serve views."""
 
     def __init__(self, sessions: Sessions) -> None:
         self._sessions = sessions
@@ -99,19 +103,24 @@ class Handlers:
 
     async def list_tables(self, request: Request) -> Json:
         namespace = request.target.namespace
-        names, token = _page(await self._namespaces.tables(request.files, namespace), request.query)
+        found = await self._namespaces.tables(request.files, namespace, is_view=request.is_view)
+        names, token = _page(found, request.query)
         identifiers = [{"namespace": namespace, "name": name} for name in names]
         return {"identifiers": identifiers, "next-page-token": token}
 
     async def create_table(self, request: Request) -> Json:
-        body = parse(request.body, documents.CreateTable)
-        name = TableName(request.target.namespace, checked_name(body.name))
-        loaded = await self._tables.create(request.files, name, body)
-        return self._loaded(request, name, loaded, is_staged=bool(body.stage_create))
+        body: CreateTable | CreateView
+        body = (
+            parse(request.body, CreateView) if request.is_view else parse(request.body, CreateTable)
+        )
+        name = request.target.named(body.name)
+        is_staged = isinstance(body, CreateTable) and bool(body.stage_create)
+        loaded = await self._tables.create(request.files, name, body, is_staged=is_staged)
+        return self._loaded(request, name, loaded, is_staged=is_staged)
 
     async def register_table(self, request: Request) -> Json:
         body = parse(request.body, documents.RegisterTable)
-        name = TableName(request.target.namespace, checked_name(body.name))
+        name = request.target.named(body.name)
         return self._loaded(request, name, await self._tables.register(request.files, name, body))
 
     async def load_table(self, request: Request) -> Json:
@@ -122,8 +131,8 @@ class Handlers:
         await self._tables.find(request.files, request.target.table)
 
     async def update_table(self, request: Request) -> Json:
-        name, body = request.target.table, parse(request.body, CommitTable)
-        (loaded,) = await self._tables.commit(request.files, {name: body})
+        body = parse(request.body, CommitView if request.is_view else CommitTable)
+        (loaded,) = await self._tables.commit(request.files, {request.target.table: body})
         return _metadata(request, loaded)
 
     async def commit_transaction(self, request: Request) -> None:
@@ -137,11 +146,13 @@ class Handlers:
         purges = request.query.get("purgeRequested", "false").lower()
         if purges not in {"true", "false"}:
             raise BadRequest("purgeRequested must be true or false.")
-        await drop_table(self._store, request.files, request.target.table, purges=purges == "true")
+        is_purge = purges == "true" and not request.is_view
+        await drop_table(self._store, request.files, request.target.table, purges=is_purge)
 
     async def rename_table(self, request: Request) -> None:
         body = parse(request.body, documents.RenameTable)
-        await self._tables.rename(request.files, body.source.checked(), body.destination.checked())
+        names = (one.checked(is_view=request.is_view) for one in (body.source, body.destination))
+        await self._tables.rename(request.files, *names)
 
     async def load_credentials(self, request: Request) -> Json:
         table = await self._tables.find(request.files, request.target.table)
@@ -157,7 +168,7 @@ class Handlers:
         response = _metadata(request, loaded) | {"config": request.storage_config}
         if is_staged:
             del response["metadata-location"]
-        if not request.wants_credentials:
+        if name.is_view or not request.wants_credentials:
             return response
         config = self._vend(request, loaded.table)
         if not is_staged:

@@ -40,13 +40,18 @@ _URI: Final = re.compile(r"s3[an]?://([^/]*)/?(.*)", re.DOTALL)
 
 
 class TableName(NamedTuple):
-    """The identifier of a table."""
+    """The identifier of a table or a view. The two share the names of a namespace."""
 
     namespace: Namespace
     name: str
+    is_view: bool = False
 
     def __str__(self) -> str:
         return ".".join((*self.namespace, self.name))
+
+    @property
+    def kind(self) -> str:
+        return "View" if self.is_view else "Table"
 
     @property
     def folder(self) -> str:

@@ -48,11 +48,13 @@ class Namespaces:
 
     async def properties(self, files: BucketFiles, namespace: Namespace) -> dict[str, str]:
         await files.require("ListObjectsV2", folder_of(namespace))
-        return (await self._store.read(files)).namespace(namespace).properties
+        stored = (await self._store.read(files)).namespace(namespace).properties
+        # Trino stages a new table only if it can derive a location from this property.
+        return {"location": files.uri(folder_of(namespace)[:-1])} | stored
 
-    async def tables(self, files: BucketFiles, namespace: Namespace) -> list[str]:
+    async def tables(self, files: BucketFiles, namespace: Namespace, *, is_view: bool) -> list[str]:
         await files.require("ListObjectsV2", folder_of(namespace))
-        return sorted((await self._store.read(files)).namespace(namespace).tables)
+        return sorted((await self._store.read(files)).namespace(namespace).of_kind(is_view=is_view))
 
     async def create(
         self, files: BucketFiles, namespace: Namespace, properties: Mapping[str, str]

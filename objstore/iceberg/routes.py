@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from objstore.iceberg.errors import BadRequest, MethodNotAllowed, NoSuchView, NotFound, Unsupported
+from objstore.iceberg.errors import BadRequest, MethodNotAllowed, NotFound, Unsupported
 from objstore.iceberg.names import SEPARATOR, Namespace, TableName, checked_name, checked_namespace
 
 __all__ = ["ENDPOINTS", "ROOT", "Route", "Target", "resolve"]
@@ -13,7 +13,8 @@ __all__ = ["ENDPOINTS", "ROOT", "Route", "Target", "resolve"]
 ROOT: Final = "/_iceberg"
 _NAMESPACE: Final = "{prefix}/namespaces/{namespace}"
 _TABLE: Final = f"{_NAMESPACE}/tables/{{table}}"
-_OMITTED: Final = frozenset({"views", "register-view", "plan", "tasks", "sign", "functions"})
+_VIEW: Final = f"{_NAMESPACE}/views/{{view}}"
+_OMITTED: Final = frozenset({"plan", "tasks", "sign", "functions"})
 """Path segments of the operations that this catalog does not have."""
 
 
@@ -23,12 +24,21 @@ class Route(NamedTuple):
     method: str
     path: str
     """Below `/v1/`, as the specification writes it. The prefix is the name of the bucket."""
-    handler: str
+    operation: str
+
+    @property
+    def is_view(self) -> bool:
+        return "view" in self.operation
+
+    @property
+    def handler(self) -> str:
+        """An operation on views shares the handler of that on tables."""
+        return self.operation.replace("view", "table")
 
     @property
     def name(self) -> str:
         """The name in metrics and logs."""
-        return "Iceberg" + self.handler.title().replace("_", "")
+        return "Iceberg" + self.operation.title().replace("_", "")
 
 
 ROUTES: Final = (
@@ -51,6 +61,14 @@ ROUTES: Final = (
     Route("POST", f"{_TABLE}/metrics", "report_metrics"),
     Route("POST", "{prefix}/tables/rename", "rename_table"),
     Route("POST", "{prefix}/transactions/commit", "commit_transaction"),
+    Route("GET", f"{_NAMESPACE}/views", "list_views"),
+    Route("POST", f"{_NAMESPACE}/views", "create_view"),
+    Route("POST", f"{_NAMESPACE}/register-view", "register_view"),
+    Route("GET", _VIEW, "load_view"),
+    Route("HEAD", _VIEW, "view_exists"),
+    Route("POST", _VIEW, "update_view"),
+    Route("DELETE", _VIEW, "drop_view"),
+    Route("POST", "{prefix}/views/rename", "rename_view"),
 )
 ENDPOINTS: Final = [f"{row.method} /v1/{row.path}" for row in ROUTES if "{prefix}" in row.path]
 _PATTERNS: Final = [(row, f"{ROOT}/v1/{row.path}".split("/")) for row in ROUTES]
@@ -66,7 +84,11 @@ class Target(NamedTuple):
 
     @property
     def table(self) -> TableName:
-        return TableName(self.namespace, self.name)
+        return self.named(self.name)
+
+    def named(self, name: str) -> TableName:
+        """Return the identifier of a table or view in the path's namespace."""
+        return TableName(self.namespace, checked_name(name), self.route.is_view)
 
 
 def resolve(method: str, raw_path: bytes) -> Target:
@@ -84,18 +106,15 @@ def resolve(method: str, raw_path: bytes) -> Target:
             allowed.append(route.method)
     if allowed:
         raise MethodNotAllowed(f"This path takes {', '.join(allowed)}.")
-    if method in {"GET", "HEAD"} and segments[-4::2] == ["namespaces", "views"]:
-        # PyIceberg's view_exists() ignores the advertised endpoints, and fails on 406.
-        raise NoSuchView("View does not exist: this catalog has no views.")
     if not _OMITTED.isdisjoint(segments):
-        raise Unsupported("This catalog has no views, functions, scan planning or remote signing.")
+        raise Unsupported("This catalog has no functions, scan planning or remote signing.")
     raise NotFound(
         f"No operation has this path. The catalog's URI ends with {ROOT}, and the warehouse is the name of a bucket."
     )
 
 
 def _target(route: Route, values: dict[str, str]) -> Target:
-    namespace, table = values.get("{namespace}"), values.get("{table}")
+    namespace, table = values.get("{namespace}"), values.get("{table}", values.get("{view}"))
     return Target(
         route,
         values.get("{prefix}", ""),

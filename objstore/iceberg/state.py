@@ -19,6 +19,7 @@ from objstore.iceberg.errors import (
     NamespaceNotEmpty,
     NoSuchNamespace,
     NoSuchTable,
+    NoSuchView,
 )
 from objstore.iceberg.names import SEPARATOR, Namespace, TableName, is_within, location_of, uri_of
 from objstore.model.warehouse import ICEBERG_CATALOG_KEY
@@ -26,6 +27,8 @@ from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 __all__ = ["STATE_BYTES_MAX", "CatalogState", "Table", "decode_state", "encode_state"]
 
 FORMAT: Final = 1
+FORMAT_WITH_VIEWS: Final = 2
+"""Older releases reject it. They would otherwise drop the views with their next change."""
 TABLES_MAX: Final = 10_000
 """Every commit rewrites all pointers, at about 150 bytes each."""
 NAMESPACES_MAX: Final = 2_000
@@ -36,7 +39,7 @@ STATE_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
 class Table(Struct, frozen=True, array_like=True, gc=False):
-    """The pointer to a table."""
+    """The pointer to a table or a view."""
 
     metadata: str
     """The key of the current metadata file."""
@@ -45,10 +48,14 @@ class Table(Struct, frozen=True, array_like=True, gc=False):
 
 
 class NamespaceEntry(Struct, frozen=True, omit_defaults=True):
-    """A namespace with its tables."""
+    """A namespace with its tables and views."""
 
     properties: dict[str, str] = {}
     tables: dict[str, Table] = {}
+    views: dict[str, Table] = {}
+
+    def of_kind(self, *, is_view: bool) -> dict[str, Table]:
+        return self.views if is_view else self.tables
 
 
 class CatalogState(Struct, frozen=True):
@@ -80,16 +87,21 @@ class CatalogState(Struct, frozen=True):
 
     def find(self, name: TableName) -> Table | None:
         entry = self.namespaces.get(SEPARATOR.join(name.namespace))
-        return None if entry is None else entry.tables.get(name.name)
+        return None if entry is None else entry.of_kind(is_view=name.is_view).get(name.name)
 
     def table(self, name: TableName) -> Table:
         if (found := self.find(name)) is None:
-            raise NoSuchTable(f"Table does not exist: {name}")
+            error = NoSuchView if name.is_view else NoSuchTable
+            raise error(f"{name.kind} does not exist: {name}")
         return found
 
     @property
     def tables_count(self) -> int:
-        return sum(len(entry.tables) for entry in self.namespaces.values())
+        return sum(len(entry.tables) + len(entry.views) for entry in self.namespaces.values())
+
+    @property
+    def has_views(self) -> bool:
+        return any(entry.views for entry in self.namespaces.values())
 
     def with_namespace(self, levels: Namespace, properties: Mapping[str, str]) -> CatalogState:
         """Add a namespace and its missing ancestors."""
@@ -109,39 +121,54 @@ class CatalogState(Struct, frozen=True):
         return self._with(levels, replace(self.namespace(levels), properties=dict(properties)))
 
     def without_namespace(self, levels: Namespace) -> CatalogState:
-        if self.namespace(levels).tables or self.children(levels):
+        entry = self.namespace(levels)
+        if entry.tables or entry.views or self.children(levels):
             raise NamespaceNotEmpty(f"Namespace {'.'.join(levels)} is not empty.")
         namespaces = dict(self.namespaces)
         del namespaces[SEPARATOR.join(levels)]
         return replace(self, namespaces=namespaces)
 
     def require_unused(self, name: TableName) -> None:
-        if name.name in self.namespace(name.namespace).tables:
-            raise AlreadyExists(f"Table already exists: {name}")
+        self.namespace(name.namespace)
+        if self.find(name) is not None:
+            raise AlreadyExists(f"{name.kind} already exists: {name}")
+        if self.find(other := name._replace(is_view=not name.is_view)) is not None:
+            raise AlreadyExists(f"{other.kind} with same name already exists: {name}")
 
     def with_table(self, name: TableName, table: Table) -> CatalogState:
-        """Add a table or move its pointer."""
-        entry = self.namespace(name.namespace)
-        present = entry.tables.get(name.name)
-        if present is None and self.tables_count >= TABLES_MAX:
-            raise BadRequest(f"A warehouse can have up to {TABLES_MAX:,} tables.")
+        """Add a table or a view, or move its pointer."""
+        if (present := self.find(name)) is None:
+            self.require_unused(name)
+            if self.tables_count >= TABLES_MAX:
+                raise BadRequest(f"A warehouse can have up to {TABLES_MAX:,} tables and views.")
         if len(table.locations) > LOCATIONS_MAX:
             raise BadRequest(f"A table can have up to {LOCATIONS_MAX} locations in its lifetime.")
         for location in table.locations:
             if present is None or location not in present.locations:
                 self._require_free(location, present)
-        return self._with(name.namespace, replace(entry, tables=entry.tables | {name.name: table}))
+        return self._with_pointer(name, table)
 
     def without_table(self, name: TableName) -> CatalogState:
         self.table(name)
+        return self._with_pointer(name, None)
+
+    def _with_pointer(self, name: TableName, table: Table | None) -> CatalogState:
         entry = self.namespace(name.namespace)
-        tables = dict(entry.tables)
-        del tables[name.name]
-        return self._with(name.namespace, replace(entry, tables=tables))
+        pointers = dict(entry.of_kind(is_view=name.is_view))
+        if table is None:
+            del pointers[name.name]
+        else:
+            pointers[name.name] = table
+        field = "views" if name.is_view else "tables"
+        return self._with(name.namespace, replace(entry, **{field: pointers}))
 
     def purges_of(self, name: TableName) -> list[str]:
         levels = (*name.namespace, name.name)
-        return [location for location, owner in self.purging.items() if owner == levels]
+        return [
+            location
+            for location, owner in self.purging.items()
+            if owner == levels and not name.is_view
+        ]
 
     def with_purges(self, name: TableName, locations: tuple[str, ...]) -> CatalogState:
         added = dict.fromkeys(locations, (*name.namespace, name.name))
@@ -156,7 +183,7 @@ class CatalogState(Struct, frozen=True):
     def _locations(self, other_than: Table | None = None) -> Iterator[str]:
         yield from self.purging
         for entry in self.namespaces.values():
-            for table in entry.tables.values():
+            for table in (*entry.tables.values(), *entry.views.values()):
                 if table is not other_than:
                     yield from table.locations
 
@@ -166,7 +193,7 @@ class CatalogState(Struct, frozen=True):
             if is_within(location, used) or is_within(used, location):
                 # The caller may have no permission to list the folders below its location.
                 shared = uri_of(self.bucket, min(location, used, key=len))
-                user = "an unfinished purge" if used in self.purging else "another table"
+                user = "an unfinished purge" if used in self.purging else "another table or view"
                 raise BadRequest(
                     f"The location {uri_of(self.bucket, location)} overlaps that of {user} in {shared}. "
                     "Each table needs a folder of its own."
@@ -182,7 +209,8 @@ _DECODER: Final = msgspec.json.Decoder(CatalogState)
 
 
 def encode_state(state: CatalogState, change_id: str) -> bytes:
-    data = msgspec.json.encode(replace(state, change_id=change_id))
+    number = FORMAT_WITH_VIEWS if state.has_views else FORMAT
+    data = msgspec.json.encode(replace(state, format=number, change_id=change_id))
     if len(data) > STATE_BYTES_MAX:
         raise BadRequest(
             f"The catalog of a warehouse can take up to {STATE_BYTES_MAX:,} bytes. "
@@ -197,8 +225,8 @@ def decode_state(data: bytes, bucket: str) -> CatalogState:
         state = _DECODER.decode(data)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise CatalogError(f"{where} is not an Iceberg catalog of objstore.") from error
-    if state.format != FORMAT:
+    if state.format not in {FORMAT, FORMAT_WITH_VIEWS}:
         raise CatalogError(f"{where} has format {state.format}, which needs a newer release.")
     if state.bucket != bucket:
         raise CatalogError(f"{where} describes the tables of another bucket, {state.bucket}.")
-    return state
+    return replace(state, format=FORMAT)

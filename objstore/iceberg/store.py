@@ -24,6 +24,7 @@ from objstore.model.errors import (
     NotFound,
     PreconditionFailed,
 )
+from objstore.model.features import ICEBERG_VIEWS
 from objstore.model.names import BucketId
 
 __all__ = ["CatalogStore", "Contended"]
@@ -93,6 +94,8 @@ class CatalogStore:
     async def _replace(self, files: BucketFiles, etag: str | None, state: CatalogState) -> bool:
         """Return False if another writer was first."""
         data = encode_state(state, secrets.token_hex(16))
+        if state.has_views:
+            await files.services.features.require(ICEBERG_VIEWS)
         try:
             etag = await files.write_catalog(data, etag)
         except (PreconditionFailed, ConditionalRequestConflict, NoSuchKey):

@@ -1,4 +1,4 @@
-"""Table operations. A table has the permissions of its files, whatever its name.
+"""Operations on tables and views. Each has the permissions of its files, whatever its name.
 
 A commit writes a metadata file under a unique name and then moves the table's pointer, provided that it has not moved meanwhile.
 If it has, the requirements are checked again against the new metadata.
@@ -14,10 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-import msgspec
-
-from objstore.iceberg import metadata
-from objstore.iceberg.documents import CommitTable, CreateTable, RegisterTable
+from objstore.iceberg.documents import CommitTable, CreateTable, CreateView, RegisterTable
 from objstore.iceberg.errors import (
     AlreadyExists,
     BadRequest,
@@ -25,9 +22,13 @@ from objstore.iceberg.errors import (
     CommitFailed,
     CommitStateUnknown,
     NoSuchTable,
+    NoSuchView,
     NotFound,
 )
 from objstore.iceberg.files import BucketFiles
+from objstore.iceberg.metadata import commits
+from objstore.iceberg.metadata.commits import METADATA_BYTES_MAX, Metadata
+from objstore.iceberg.metadata.stored import served
 from objstore.iceberg.names import TableName, folder_of, is_within, key_of, location_of
 from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore, Contended
@@ -36,6 +37,8 @@ from objstore.model.errors import NoSuchKey, ObjstoreError
 __all__ = ["LoadedTable", "Tables", "existing", "read_metadata", "same_table"]
 
 COMMIT_ATTEMPTS_MAX: Final = 10
+_INLINE_BYTES_MAX: Final = 256 * 1024
+"""A larger metadata file is checked in a thread."""
 _VERSION: Final = re.compile(r"/v?([0-9]{1,9})[-.][^/]*\Z")
 _PATH_PROPERTIES: Final = (
     *("write.data.path", "write.metadata.path"),
@@ -67,12 +70,8 @@ class _PointerMoved(Exception):
     """Another commit changed a table after its requirements were checked."""
 
 
-class _Located(msgspec.Struct):
-    location: str
-
-
 class Tables:
-    """Creates, loads, commits to and renames tables."""
+    """Creates, loads, commits to and renames tables. A view is treated as a table without data files."""
 
     def __init__(self, store: CatalogStore) -> None:
         self._store = store
@@ -96,16 +95,25 @@ class Tables:
                     raise
 
     async def create(
-        self, files: BucketFiles, name: TableName, request: CreateTable
+        self,
+        files: BucketFiles,
+        name: TableName,
+        request: CreateTable | CreateView,
+        *,
+        is_staged: bool = False,
     ) -> LoadedTable:
         """Create a table. A staged creation runs the same checks and writes nothing."""
         await files.require("PutObject", name.folder)
         state = await self._store.read(files)
         state.require_unused(name)
         location = (request.location or "").rstrip("/") or _new_location(files, name)
-        created = await asyncio.to_thread(metadata.new_table, request, location)
-        change = _Change(name, None, _next_version(files, None, created))
-        if request.stage_create:
+        now = files.services.clock.now()
+        if isinstance(request, CreateView):
+            created = await asyncio.to_thread(commits.create_view, request, location, now)
+        else:
+            created = await asyncio.to_thread(commits.create_table, request, location, now)
+        change = _Change(name, None, _next_version(files, name, None, created))
+        if is_staged:
             await _require_new_locations(files, change)
             await files.require("PutObject", change.after.table.metadata)
             state.with_table(name, change.after.table)
@@ -113,7 +121,7 @@ class Tables:
         try:
             await self._publish(files, state, [change])
         except _PointerMoved:
-            raise AlreadyExists(f"Table already exists: {name}") from None
+            raise AlreadyExists(f"{name.kind} already exists: {name}") from None
         return change.after
 
     async def register(
@@ -128,10 +136,10 @@ class Tables:
             await files.require("DeleteObject", replaced.metadata)
         key = key_of(files.bucket.name, request.metadata_location)
         document = await read_metadata(files, key)
-        found = await asyncio.to_thread(metadata.parse_table, document)
+        found = await asyncio.to_thread(commits.registered, document, is_view=name.is_view)
         table = Table(key, _locations(files, None, found))
         if not is_within(key, table.locations[0]):
-            raise BadRequest(f"The metadata file must be in the table's location {found.location}.")
+            raise BadRequest(f"The metadata file must be in its location {found.location}.")
         if replaced is not None and table.locations[0] in replaced.locations:
             table = Table(key, _locations(files, replaced, found))
         await files.require("PutObject", f"{table.locations[0]}/")
@@ -141,7 +149,7 @@ class Tables:
             if present is not None and (
                 replaced is None or present.locations != replaced.locations
             ):
-                raise AlreadyExists(f"Table already exists: {name}")
+                raise AlreadyExists(f"{name.kind} already exists: {name}")
             return state.with_table(name, table)
 
         await self._store.change(files, change)
@@ -155,7 +163,11 @@ class Tables:
 
         def change(state: CatalogState) -> CatalogState:
             table = same_table(state, source, seen)
-            state.require_unused(target)
+            for taken in (target, target._replace(is_view=not target.is_view)):
+                if state.find(taken) is not None:
+                    raise AlreadyExists(
+                        f"Cannot rename {source} to {target}. {taken.kind} already exists"
+                    )
             return state.without_table(source).with_table(target, table)
 
         await self._store.change(files, change)
@@ -181,27 +193,30 @@ class Tables:
     async def _prepare(
         self, files: BucketFiles, state: CatalogState, name: TableName, request: CommitTable
     ) -> _Change:
-        before, current, uri = state.find(name), None, None
-        if before is None and {"type": "assert-create"} in request.requirements:
+        now, kinds = files.services.clock.now(), [one.get("type") for one in request.requirements]
+        if "assert-create" in kinds and not name.is_view and state.find(name) is None:
             await files.require("PutObject", name.folder)
-            state.namespace(name.namespace)
-        else:
-            before = await existing(files, state, name)
-            # Also for a commit that changes nothing, or that moves the table elsewhere.
-            await files.require("PutObject", before.metadata)
-            uri = files.uri(before.metadata)
-            try:
-                current = await read_metadata(files, before.metadata)
-            except NotFound:
-                if (await self._store.read(files)).find(name) != before:
-                    raise _PointerMoved from None
-                raise
-        location = _new_location(files, name)
-        result = await asyncio.to_thread(metadata.apply_commit, request, current, uri, location)
+            state.require_unused(name)
+            location = _new_location(files, name)
+            created = await asyncio.to_thread(commits.create_by_commit, request, location, now)
+            return _Change(name, None, _next_version(files, name, None, created))
+        before = await existing(files, state, name)
+        # Also for a commit that changes nothing, or that moves the table elsewhere.
+        await files.require("PutObject", before.metadata)
+        uri = files.uri(before.metadata)
+        try:
+            current = await read_metadata(files, before.metadata)
+        except NotFound:
+            if (await self._store.read(files)).find(name) != before:
+                raise _PointerMoved from None
+            raise
+        result = await asyncio.to_thread(
+            commits.apply_commit, request, current, uri, now, is_view=name.is_view
+        )
         if result is None:
-            return _Change(name, before, LoadedTable(state.table(name), current or b""))
-        after = _next_version(files, before, result)
-        is_moved = before is not None and after.table.locations[0] not in before.locations
+            return _Change(name, before, LoadedTable(before, current))
+        after = _next_version(files, name, before, result)
+        is_moved = after.table.locations[0] not in before.locations
         if is_moved and not any(one.get("action") == "set-location" for one in request.updates):
             # The client that overwrote the file would move the table with this caller's permissions.
             raise BadRequest(
@@ -250,20 +265,19 @@ def same_table(state: CatalogState, name: TableName, authorized: Table) -> Table
     """Return the current pointer, unless the name now belongs to another table than the one that was authorized."""
     table = state.table(name)
     if not set(authorized.locations) <= set(table.locations):
-        raise NoSuchTable(f"Table does not exist: {name} has just been replaced.")
+        error = NoSuchView if name.is_view else NoSuchTable
+        raise error(f"{name.kind} does not exist: {name} has just been replaced.")
     return table
 
 
 async def read_metadata(files: BucketFiles, key: str) -> bytes:
-    """Return a metadata file. A client can overwrite it, so it is checked before it becomes part of a response."""
     try:
-        document = metadata.decompressed(await files.read(key, metadata.METADATA_BYTES_MAX))
-        msgspec.json.decode(document, type=_Located)
+        data = await files.read(key, METADATA_BYTES_MAX)
     except NoSuchKey:
         raise NotFound(f"Location does not exist: {files.uri(key)}") from None
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise BadRequest(f"{files.uri(key)} is not Iceberg table metadata: {error}") from error
-    return document
+    if len(data) > _INLINE_BYTES_MAX:
+        return await asyncio.to_thread(served, data, files.uri(key))
+    return served(data, files.uri(key))
 
 
 async def _require_new_locations(files: BucketFiles, change: _Change) -> None:
@@ -278,9 +292,7 @@ def _new_location(files: BucketFiles, name: TableName) -> str:
     return files.uri(name.folder + secrets.token_hex(6))
 
 
-def _locations(
-    files: BucketFiles, before: Table | None, found: metadata.Metadata
-) -> tuple[str, ...]:
+def _locations(files: BucketFiles, before: Table | None, found: Metadata) -> tuple[str, ...]:
     bucket, earlier = files.bucket.name, () if before is None else before.locations
     locations = tuple(dict.fromkeys((location_of(bucket, found.location), *earlier)))
     for name in _PATH_PROPERTIES:
@@ -291,9 +303,10 @@ def _locations(
 
 
 def _next_version(
-    files: BucketFiles, before: Table | None, found: metadata.Metadata
+    files: BucketFiles, name: TableName, before: Table | None, found: Metadata
 ) -> LoadedTable:
-    locations = _locations(files, before, found)
+    # A view needs no file in an earlier location, and Trino moves it with every replacement.
+    locations = _locations(files, None if name.is_view else before, found)
     previous = None if before is None else _VERSION.search(before.metadata)
     number = 0 if previous is None else int(previous[1]) + 1
     path = found.properties.get("write.metadata.path")

@@ -24,6 +24,7 @@ __all__ = [
     "ETCD_ZONES",
     "FEATURES",
     "FROZEN_CLASSES",
+    "ICEBERG_VIEWS",
     "INVENTORY",
     "INVENTORY_MAPS",
     "LDAP_NAMES",
@@ -179,7 +180,11 @@ DATA_GOALS: Final = Feature(
 TABLE_ROLLBACKS: Final = Feature("table rollbacks", 4, ())
 """An older coordinator would delete the newer files of the table (`RestoreRun.rollback`)."""
 
+ICEBERG_VIEWS: Final = Feature("Iceberg views", 4, ())
+"""Format 2 of the catalog object."""
+
 FEATURES: Final = (
+    ICEBERG_VIEWS,
     TABLE_ROLLBACKS,
     DATA_GOALS,
     FROZEN_CLASSES,

@@ -40,8 +40,10 @@ from objstore.iceberg import documents as iceberg_documents
 from objstore.iceberg import names as iceberg_names
 from objstore.iceberg import routes as iceberg_routes
 from objstore.iceberg.authentication import parse_form
+from objstore.iceberg.description import describe
 from objstore.iceberg.errors import CatalogError
-from objstore.iceberg.metadata import decompressed
+from objstore.iceberg.metadata import commits as iceberg_commits
+from objstore.iceberg.metadata.stored import decompressed, served
 from objstore.iceberg.state import decode_state, encode_state
 from objstore.importer.bucket_lifecycle import rules_of, translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
@@ -490,6 +492,51 @@ def fuzz_iceberg(data: bytes) -> None:
         state = decode_state(data, "box")
         state.validate()
         assert decode_state(encode_state(state, state.change_id), "box") == state
+
+
+def fuzz_iceberg_metadata(data: bytes) -> None:
+    """A creation, a commit or a metadata file: whatever the catalog stores, it can also register and describe."""
+    table = iceberg_commits.create_table(
+        iceberg_documents.CreateTable("t", {"fields": []}), "s3://box/t", 0
+    )
+    parse, touch = (
+        iceberg_documents.parse,
+        iceberg_documents.CommitTable([{"action": "remove-properties", "removals": [""]}], []),
+    )
+    for is_view, produce in (
+        (
+            False,
+            lambda: iceberg_commits.create_table(parse(data, iceberg_documents.CreateTable), "", 0),
+        ),
+        (
+            True,
+            lambda: iceberg_commits.create_view(parse(data, iceberg_documents.CreateView), "", 0),
+        ),
+        (
+            False,
+            lambda: iceberg_commits.create_by_commit(
+                parse(data, iceberg_documents.CommitTable), "", 0
+            ),
+        ),
+        (
+            False,
+            lambda: iceberg_commits.apply_commit(
+                parse(data, iceberg_documents.CommitTable), table.document, "", 0, is_view=False
+            ),
+        ),
+        (False, lambda: iceberg_commits.registered(served(data, ""), is_view=False)),
+        (True, lambda: iceberg_commits.registered(served(data, ""), is_view=True)),
+    ):
+        try:
+            result = produce()
+        except CatalogError:
+            continue
+        if result is not None:
+            iceberg_commits.registered(result.document, is_view=is_view)
+            assert served(result.document, "") == result.document
+            assert is_view or describe(result.document, "").location == result.location
+    with suppress(CatalogError):
+        iceberg_commits.apply_commit(touch, served(data, ""), "", 0, is_view=False)
 
 
 def fuzz_key_file(data: bytes) -> None:

@@ -19,8 +19,8 @@ CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "backup_catalog", "checksums",
     "ciphertext", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
-    "feed_token", "form", "forwarded",
-    "headers", "iceberg", "import_settings", "import_source", "key_file", "ldap_filter", "lifecycle", "metadata",
+    "feed_token", "form", "forwarded", "headers",
+    "iceberg", "iceberg_metadata", "import_settings", "import_source", "key_file", "ldap_filter", "lifecycle", "metadata",
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import uuid
 
 import pytest
 
@@ -62,7 +63,10 @@ def test_namespaces(play):
         change = {"removals": ["x", "z"], "updates": {"y": "3"}}
         result = await client.ok("POST", f"{path}/properties", change)
         assert result == {"updated": ["y"], "removed": ["x"], "missing": ["z"]}
-        assert (await client.ok("GET", path))["properties"] == {"y": "3"}
+        assert (await client.ok("GET", path))["properties"] == {
+            "y": "3",
+            "location": "s3://box/a/b~20c",
+        }
         both = {"removals": ["y"], "updates": {"y": "4"}}
         assert (await client.fails("POST", f"{path}/properties", both))[0] == 422
         assert await client.fails("DELETE", "namespaces/a") == (409, "NamespaceNotEmpty")
@@ -155,6 +159,7 @@ def test_a_staged_table_exists_only_after_its_commit(play):
             {"action": "add-sort-order", "sort-order": {"order-id": 0, "fields": []}},
             {"action": "set-default-sort-order", "sort-order-id": -1},
             {"action": "set-location", "location": table["location"]},
+            {"action": "set-properties", "updates": table["properties"]},
         ]
         commit = {"requirements": [{"type": "assert-create"}], "updates": updates}
         created = await client.commit("db.t", commit)
@@ -170,7 +175,7 @@ def test_updates_have_the_effect_that_java_clients_expect(play):
         await client.create("db.t", properties=old | {"write.metadata.previous-versions-max": "1"})
         before = await s3.contents()
         for change in (
-            updating("remove-properties", removals=["missing"]),
+            updating("remove-properties", removals=[]),
             updating("remove-snapshots", snapshot_ids=[9]),
             updating("remove-statistics", snapshot_id=9),
             updating("add-schema", schema=SCHEMA | {"schema-id": 5}),
@@ -233,7 +238,7 @@ def test_racing_commits_are_neither_lost_nor_applied_twice(play, monkeypatch):
             *(client.commit("db.t", updating("set-properties", updates={n: n})) for n in "abcd"),
             *(client.create(f"db.{name}") for name in "abcd"),
         )
-        assert sorted((await client.load("db.t"))["metadata"]["properties"]) == list("abcd")
+        assert sorted((await client.load("db.t"))["metadata"]["properties"])[:-1] == list("abcd")
         assert await client.tables() == list("abcdt")
         assert sum(key.startswith("db/t/") for key in await s3.contents()) == 7
         same = [client.send("POST", TABLES, {"name": "x", "schema": SCHEMA}) for _ in range(3)]
@@ -292,14 +297,15 @@ def test_bad_input_changes_nothing(play, monkeypatch):
             (TABLES, new | {"schema": nested(40)}),
             (TABLES, new | {"schema": {"type": "struct", "fields": [{"id": 1}]}}),
             (TABLES, new | {"partition-spec": spec}),
-            (TABLES, new | {"properties": {"format-version": "3"}}),
+            (TABLES, new | {"properties": {"format-version": "4"}}),
             (TABLES, new | {"properties": {"write.data.path": "s3://box/elsewhere"}}),
             *((TABLES, body) for body in (b"", b"[]", b"\xff", b'"\\ud800"', b"[" * 100_000)),
             (TABLES, json.dumps(new).encode() + b" " * 4 * 1024 * 1024),
             (T, updating("enable-magic")),
-            (T, updating("upgrade-format-version", format_version=3)),
+            (T, updating("set-properties", updates={"k" * 50_001: ""})),
+            (T, updating("upgrade-format-version", format_version=4)),
             (T, updating("set-current-schema", schema_id=7)),
-            (T, updating("assign-uuid", uuid="0" * 32)),
+            (T, updating("assign-uuid", uuid=str(uuid.uuid4()))),
             (T, {"requirements": [{"type": "assert-magic"}], "updates": []}),
             ("transactions/commit", {"table-changes": [appending(1)]}),
             *(("namespaces", {"namespace": one}) for one in ([], ["."], ["db", ".."])),
@@ -322,7 +328,7 @@ def test_bad_input_changes_nothing(play, monkeypatch):
         assert await client.fails("GET", "/config") == BAD
         assert await client.fails("GET", "/config", warehouse="no") == (404, "NoSuchWarehouse")
         assert await client.fails("PUT", T) == (405, "MethodNotAllowed")
-        assert await client.fails("GET", "namespaces/db/views") == (406, "UnsupportedOperation")
+        assert await client.fails("GET", "namespaces/db/functions") == (406, "UnsupportedOperation")
         assert await client.fails("GET", "namespaces/db/views/v") == (404, "NoSuchView")
         assert error_of(await client.web.ask("GET", "/_iceberg")) == (404, "NotFound")
         assert await client.fails("GET", "/nothing") == (404, "NotFound")

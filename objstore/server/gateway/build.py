@@ -147,6 +147,7 @@ class Gateway(Struct, frozen=True):
             services.applied_encryption.find,
             services.hash_pool,
             self.parts.clock,
+            FeatureGate(self.parts.control),
         )
 
     def _minio_admin(self, pages: Asgi, started_s: float) -> Asgi:

@@ -29,7 +29,7 @@ def appending(
         "snapshot-id": snapshot_id,
         "parent-snapshot-id": parent,
         "sequence-number": number or snapshot_id,
-        "timestamp-ms": 1_750_000_000_000 + snapshot_id,
+        "timestamp-ms": 1_750_000_000_000 + (number or snapshot_id),
         "manifest-list": f"s3://box/snap-{snapshot_id}.avro",
         "summary": {"operation": "append"},
     }

@@ -1,0 +1,176 @@
+"""Updates of table metadata. `tests/clients` compares random ones with Iceberg's Java library."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from objstore.iceberg.documents import CommitTable, CreateTable
+from objstore.iceberg.errors import BadRequest, CommitFailed
+from objstore.iceberg.metadata import commits
+from objstore.iceberg.metadata.stored import served
+
+NOW = 1_750_000_000_000
+
+
+def column(number, kind, **more):
+    return {"id": number, "name": f"c{number}", "type": kind, "required": False} | more
+
+
+def created(*fields, version=2, **more):
+    schema = {"type": "struct", "fields": list(fields or [column(1, "long")])}
+    request = CreateTable("t", schema, properties={"format-version": str(version)}, **more)
+    return json.loads(commits.create_table(request, "s3://box/t", NOW).document)
+
+
+def committed(table, *updates, now=NOW):
+    data, request = json.dumps(table).encode(), CommitTable(list(updates), [])
+    return json.loads(
+        commits.apply_commit(request, data, "s3://box/t/0", now, is_view=False).document
+    )
+
+
+def update(action, **fields):
+    return {"action": action} | {name.replace("_", "-"): one for name, one in fields.items()}
+
+
+def append(number, time_ms=NOW, more=None):
+    snapshot = {"snapshot-id": number, "sequence-number": number, "timestamp-ms": time_ms}
+    snapshot |= {"manifest-list": f"s3://box/t/{number}.avro"} | (more or {})
+    ref = update("set-snapshot-ref", ref_name="main", type="branch", snapshot_id=number)
+    return update("add-snapshot", snapshot=snapshot), ref
+
+
+def evolve(*fields):
+    schema = {"type": "struct", "fields": list(fields)}
+    return update("add-schema", schema=schema), update("set-current-schema", schema_id=-1)
+
+
+def test_a_new_table_numbers_siblings_before_their_children():
+    struct = {"type": "struct", "fields": [column(30, "DECIMAL(9,2)")]}
+    listed = {"type": "list", "element-id": 20, "element": struct, "element-required": True}
+    spec = {"fields": [{"source-id": 40, "field-id": 7, "name": "d", "transform": "Day"}]}
+    table = created(column(10, listed), column(40, "date"), partition_spec=spec)
+    first, second = table["schemas"][0]["fields"]
+    assert (first["id"], second["id"], first["type"]["element-id"]) == (1, 2, 3)
+    assert first["type"]["element"]["fields"] == [column(30, "decimal(9, 2)", id=4)]
+    fields = table["partition-specs"][0]["fields"]
+    assert fields == [{"source-id": 2, "field-id": 1000, "name": "d", "transform": "day"}]
+
+
+def test_unknown_fields_are_kept_and_nulls_are_not():
+    table = created(column(1, "long", vendor=1, doc=None)) | {"vendor": {"a": None}}
+    table = committed(table, *append(1, more={"vendor": [2], "parent-snapshot-id": None}))
+    assert table["vendor"] == {"a": None}
+    assert table["schemas"][0]["fields"] == [column(1, "long", vendor=1)]
+    assert table["snapshots"] == [append(1, more={"vendor": [2]})[0]["snapshot"]]
+
+
+@pytest.mark.parametrize(
+    "field",
+    [
+        *(
+            column(2, kind)
+            for kind in ("variant", "timestamp_ns", "unknown", "geometry(srid:3857)")
+        ),
+        column(
+            2, {"type": "list", "element-id": 3, "element": "variant", "element-required": False}
+        ),
+        column(2, "int", **{"initial-default": 5}),
+    ],
+)
+def test_new_types_and_initial_defaults_need_version_3(field):
+    with pytest.raises(BadRequest, match="until v3"):
+        committed(created(), *evolve(field))
+    table = committed(created(), update("upgrade-format-version", format_version=3), *evolve(field))
+    assert (table["schemas"][1]["fields"], table["next-row-id"]) == ([field], 0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "invalid"),
+    [
+        ("int", -(2**31), 2**31),
+        ("long", 1, True),
+        ("double", 0.5, "0.5"),
+        ("decimal(9, 2)", "1.50", "1.5"),
+        ("date", "2024-02-29", "2023-02-29"),
+        ("timestamptz", "2024-01-01T10:00:00+00:00", "2024-01-01T10:00:00+01:00"),
+        ("timestamp_ns", "2024-01-01T10:00:00.123456789", "2024-01-01 10:00:00"),
+        ("fixed[2]", "0aFF", "0a"),
+    ],
+)
+def test_a_default_has_the_type_of_its_column(kind, valid, invalid):
+    field = column(1, kind, **{"write-default": valid})
+    assert created(field, version=3)["schemas"][0]["fields"] == [field]
+    with pytest.raises(BadRequest, match="Invalid default"):
+        created(field | {"write-default": invalid}, version=3)
+
+
+def test_row_ids_are_counted_and_never_given_twice():
+    table = committed(created(version=3), *append(1, more={"first-row-id": 0, "added-rows": 7}))
+    assert table["next-row-id"] == 7
+    with pytest.raises(CommitFailed, match="first-row-id"):
+        committed(table, *append(2, more={"first-row-id": 6, "added-rows": 1}))
+    with pytest.raises(BadRequest, match="first-row-id"):
+        committed(table, *append(2))
+
+
+def test_a_schema_must_fit_every_partition_spec():
+    spec = {"fields": [{"source-id": 1, "name": "b", "transform": "bucket[4]"}]}
+    table = created(partition_spec=spec)
+    with pytest.raises(BadRequest, match="Cannot find source column"):
+        committed(table, *evolve(column(2, "long")))
+    table = committed(table, update("add-spec", spec={}), update("set-default-spec", spec_id=-1))
+    with pytest.raises(BadRequest, match="name of a column"):
+        committed(table, *evolve(column(1, "long"), column(2, "long", name="b")))
+    assert committed(table, *evolve(column(2, "long")))["current-schema-id"] == 1
+
+
+@pytest.mark.parametrize(("seconds", "problem"), [(-61, "61 s older"), (61, "61 s ahead")])
+def test_a_snapshot_from_a_wrong_clock_is_rejected(seconds, problem):
+    table = committed(created(), *append(1))
+    with pytest.raises(BadRequest, match=problem):
+        committed(table, *append(2, NOW + seconds * 1000))
+    assert committed(table, *append(2, NOW + seconds * 900))["current-snapshot-id"] == 2
+
+
+def test_times_that_are_already_stored_out_of_order_are_repaired():
+    table = committed(committed(created(), *append(1)), *append(2))
+    ahead = table["snapshot-log"][0]["timestamp-ms"] = NOW + 600_000
+    loaded = json.loads(served(json.dumps(table).encode(), ""))
+    for repaired in (loaded, committed(loaded, *append(3))):
+        times = {entry["timestamp-ms"] for entry in repaired["snapshot-log"]}
+        assert times == {ahead} == {repaired["last-updated-ms"]}
+
+
+def test_the_work_of_a_commit_is_linear():
+    """Each snapshot has a tag, statistics and a schema, and each of those is removed by an update of its own."""
+
+    def steps(count):
+        numbers, calls = range(1, count + 1), []
+        added, removed = [], []
+        for n in numbers:
+            file = {"snapshot-id": n, "statistics-path": "s", "file-size-in-bytes": 1}
+            added += [*append(n), *evolve(column(n + 1, "int"))]
+            added += [update("set-snapshot-ref", ref_name=f"t{n}", type="tag", snapshot_id=n)]
+            added += [update("set-partition-statistics", partition_statistics=file)]
+            removed += [update("remove-snapshots", snapshot_ids=[n])]
+            removed += [update("remove-partition-statistics", snapshot_id=n)]
+            removed += [update("remove-schemas", schema_ids=[n - 1])]
+
+        def note(*_):
+            calls.append(None)
+            return note
+
+        previous = sys.gettrace()
+        sys.settrace(note)
+        try:
+            table = committed(committed(created(), *added), *removed)
+        finally:
+            sys.settrace(previous)
+        assert not any(table[name] for name in ("snapshots", "refs", "partition-statistics"))
+        return len(calls)
+
+    assert steps(200) < 4.2 * steps(50)
