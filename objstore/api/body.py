@@ -108,6 +108,10 @@ class RequestBody:
         """Algorithm of the checksum in a header or to come in the trailer."""
         return self._expected.algorithm
 
+    @property
+    def has_signed_hash(self) -> bool:
+        return self._payload_sha256 is not None
+
     async def begin(self, is_begun: Callable[[], bool]) -> None:
         """Read until the framing has told what stands before the payload, or the body is over."""
         while not is_begun() and not self._is_ended:

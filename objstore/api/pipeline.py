@@ -48,6 +48,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
+from objstore.model.warehouse import is_warehouse
 from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.acl import without_canned_acl
@@ -305,7 +306,8 @@ class Pipeline:
             body=exchange.body,  # type: ignore[arg-type]  # None only for operations without a stream
             permission=permits,
             bucket_url=_bucket_url(request, self._public_url) if request.method == "POST" else "",
-            has_content_md5="content-md5" in request.headers,
+            has_content_md5="content-md5" in request.headers
+            or _is_signed_table_file(exchange, bucket),
             is_from_console=exchange.scope.get(CALLER) is not None,
             operation=operation.name,
             source_ip=context.peer,
@@ -490,6 +492,12 @@ def _not_built(operation: Operation) -> NotImplementedByStore:
         f"The operation {operation.name} is not implemented by this server.",
         operation=operation.name,
     )
+
+
+def _is_signed_table_file(exchange: Exchange, bucket: BucketRecord | None) -> bool:
+    """DuckDB can send no checksum, which Object Lock requires. The SHA-256 in its signature protects the body as well."""
+    body = exchange.body
+    return body is not None and body.has_signed_hash and bucket is not None and is_warehouse(bucket)
 
 
 def _bucket_url(request: S3Request, public_url: str) -> str:

@@ -115,6 +115,11 @@ def test_encryption_object_lock_and_quota_apply_to_the_catalogs_writes(play):
         ):
             response = await send_xml(s3, "PUT", subresource, f"<{root}>{inner}</{root}>")
             assert response.status == 200, response.body
+        await s3.ok("PUT", "signed", b"without a checksum, as DuckDB sends it")
+        await s3.web.ask("DELETE", WAREHOUSE)
+        assert (await s3.s3("PUT", "signed", b"x")).code == "InvalidRequest"
+        await s3.web.ask("PUT", WAREHOUSE, body=b"{}")
+        await s3.ok("DELETE", "signed")
         await client.commit("db.t", appending(1))
         await client.commit("db.t", appending(2, 1))
         key = (await client.load("db.t"))["metadata-location"].removeprefix("s3://box/")
