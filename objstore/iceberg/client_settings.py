@@ -49,9 +49,9 @@ def client_settings(uri: str, bucket: str, region: str = "us-east-1") -> dict[st
     return {
         "pyiceberg": f"catalog:\n  {name}:\n"
         + "\n".join(f'    {key}: "{value}"' for key, value in properties.items()),
-        "duckdb": f"CREATE SECRET \"{name}\" (TYPE iceberg, CLIENT_ID 'ACCESS_KEY', CLIENT_SECRET 'SECRET_KEY',\n"
+        "duckdb": f"CREATE SECRET IF NOT EXISTS \"{name}\" (TYPE iceberg, CLIENT_ID 'ACCESS_KEY', CLIENT_SECRET 'SECRET_KEY',\n"
         f"    OAUTH2_SERVER_URI '{tokens}');\n"
-        f"ATTACH '{bucket}' AS \"{name}\" (TYPE iceberg, ENDPOINT '{uri}', SECRET '{name}');",
+        f"ATTACH IF NOT EXISTS '{bucket}' AS \"{name}\" (TYPE iceberg, ENDPOINT '{uri}', SECRET '{name}');",
         "spark": f"spark-sql --packages {','.join(SPARK_PACKAGES)}"
         + "".join(f" \\\n    --conf {key}={value}" for key, value in spark.items()),
         "clickhouse": "SET allow_experimental_database_iceberg = 1, allow_insert_into_iceberg = 1;\n"

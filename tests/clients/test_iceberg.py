@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pyarrow
 import pytest
+import yaml
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.types import StringType
@@ -26,7 +27,8 @@ from tests.kit.waiting import wait_until
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, require
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = re.findall(r"```(\w+)\n(.*?)```", (ROOT / "docs/iceberg.md").read_text(), re.DOTALL)
+TEXT = (ROOT / "docs/iceberg.md").read_text()
+GUIDE = re.findall(r"```(\w+)\n(.*?)```", TEXT, re.DOTALL)
 NO_S3_SETTINGS = dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "unused")
 """A client can then reach the files only with vended credentials."""
 
@@ -56,6 +58,23 @@ def evolve_and_append(catalog, name, column, row):
     with table.update_schema() as update:
         update.add_column(column, StringType())
     table.append(pyarrow.Table.from_pylist([row], table.schema().as_arrow()))
+
+
+def repeat_the_guide(run, create, file):
+    """Repeat `warehouse create`, also with a redirect, and roll back twice a table that was purged."""
+    saved = file.read_text()
+    run("set -e; " + "\n".join(re.findall("^    (objstore-node warehouse .*)", TEXT, re.MULTILINE)))
+    for command in (create, create.replace("--output", ">")):
+        file.chmod(0o644)
+        run(command)
+        assert (file.read_text(), file.stat().st_mode & 0o777) == (saved, 0o600)
+    run(re.search("objstore-node snapshot create [^`]*", TEXT)[0])
+    properties = yaml.safe_load(saved)["catalog"]["lake"]
+    with closing((catalog := RestCatalog("lake", **properties))._session):
+        catalog.purge_table("shop.orders")
+    (commands,) = (text for _, text in GUIDE if "warehouse rollback" in text)
+    assert "Before: dropped" in run(f"set -e; {commands}")
+    assert "Nothing was changed" in run(commands.splitlines()[-1])
 
 
 def test_the_guide_runs_as_printed(tmp_path):
@@ -92,10 +111,10 @@ def test_the_guide_runs_as_printed(tmp_path):
             maps = Path(f"/proc/{process.pid}/maps")
             run(warehouse)
             assert "pydantic" not in maps.read_text()
-            assert (
-                run(f"python -W error::DeprecationWarning:pyiceberg -c {shlex.quote(program)}")
-                == output
-            )
+            query = f"python -W error::DeprecationWarning:pyiceberg -c {shlex.quote(program)}"
+            assert run(query) == output
+            repeat_the_guide(run, warehouse, tmp_path / ".pyiceberg.yaml")
+            assert run(query) == output
             assert "pydantic" in maps.read_text()
             assert not re.search("_sqlite3|libsqlite|libarrow", maps.read_text())
         finally:
@@ -172,6 +191,22 @@ def test_duckdb_and_pyiceberg_change_each_others_tables(iceberg_catalog, shell):
     assert rows(iceberg_catalog, "db.duck") == expected
     duckdb(shell, iceberg_catalog, "DROP TABLE py; SELECT * FROM duck ORDER BY n", expected)
     assert iceberg_catalog.list_tables("db") == [("db", "duck")]
+
+
+def test_duckdb_writes_under_object_lock_and_with_its_own_keys(iceberg_catalog, shell):
+    server, name = shell.server, iceberg_catalog.name
+    s3, rule = server.client(), {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+    s3.put_object_lock_configuration(Bucket=name, ObjectLockConfiguration=lock)
+    iceberg_catalog.create_namespace("db")
+    own = re.search(r"    CREATE SECRET IF NOT EXISTS files.*\n.*", TEXT)[0]
+    own = own.replace("ACCESS_KEY", server.access_key).replace("SECRET_KEY", server.secret_key)
+    own = own.replace(":9000", f":{server.port}").replace("REPLACE 'lake'", f"REPLACE '{name}'")
+    own = own.replace("SECRET 'lake'", f"SECRET '{name.replace('-', '_')}'")
+    again = settings(server, iceberg_catalog, "duckdb")
+    script = f"CREATE TABLE t AS SELECT 1 AS n; {again} {own} INSERT INTO lake.db.t VALUES (2); SELECT count(*) FROM t"
+    duckdb(shell, iceberg_catalog, script, [[2]])
 
 
 @pytest.mark.extended

@@ -17,7 +17,7 @@ from objstore.cli.output import echo
 __all__ = ["SettingsFile", "filled"]
 
 _BYTES_MAX: Final = 1024 * 1024
-_SKIPPED: Final = r"(?:[ \t]*(?:#.*)?\r?\n)*"
+_SKIPPED: Final = r"(?:[ \t\r]*(?:#.*)?\n)*"
 """Comments and empty lines."""
 _CREDENTIAL: Final = re.compile(
     r"^ +credential: *[\"']?([\w+=.@-]+):([^\s\"']+)", re.MULTILINE | re.ASCII
@@ -74,7 +74,7 @@ def split_yaml(text: str, settings: str) -> tuple[str, str, str]:
     text += "" if text.endswith("\n") or not text else "\n"
     section = re.search(r"^[\"']?catalog[\"']? *:[ \t]*(#.*)?\r?\n", text, re.MULTILINE)
     if section is None:
-        if re.search(r"^\W?catalog\W? *:|^(?![ #]|---|[\w.\"'-]+ *:|\s*$)", text, re.MULTILINE):
+        if re.search(r"^\W?catalog\W? *:|^(?![ #]|---|[\w.\"'-]+ *:|[\t\r]*$)", text, re.MULTILINE):
             message = "The file is not a configuration of PyIceberg in YAML's block style."
             raise RequestError("CannotSave", message)
         return f"{text}catalog:\n", "", ""

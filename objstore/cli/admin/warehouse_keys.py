@@ -23,7 +23,9 @@ __all__ = ["warehouse_user", "working_keys"]
 _OBJECT_ACTIONS: Final = (
     *("s3:GetObject", "s3:PutObject", "s3:DeleteObject"),
     *("s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"),
+    *("s3:GetObjectAttributes", "s3:GetObjectTagging", "s3:PutObjectTagging"),
 )
+_BUCKET_ACTIONS: Final = ("s3:ListBucket", "s3:GetBucketLocation", "s3:ListBucketMultipartUploads")
 
 
 async def working_keys(
@@ -57,7 +59,7 @@ async def warehouse_user(
             raise
         return await _existing_user(client, name, status["bucket"], is_required=is_required)
     statements = [
-        {"Effect": "Allow", "Action": ["s3:ListBucket", "s3:GetBucketLocation"], "Resource": arn},
+        {"Effect": "Allow", "Action": _BUCKET_ACTIONS, "Resource": arn},
         {"Effect": "Allow", "Action": _OBJECT_ACTIONS, "Resource": f"{arn}/*"},
     ]
     policy = json.dumps({"Version": "2012-10-17", "Statement": statements})
