@@ -36,6 +36,10 @@ __all__ = ["WarehouseOrder"]
 _POLL_S: Final = 0.5
 _IDLE_POLL_S: Final = 5.0
 _RETRY_MS: Final = 3000
+_DISABLED: Final = (
+    "the bucket is no longer a warehouse, so its deletions could destroy the destination's tables; "
+    "make it a warehouse again, or remove the rules"
+)
 
 
 class _Cut(NamedTuple):
@@ -156,6 +160,9 @@ class WarehouseOrder:
         sender, progress = self._sender, self._progress
         if self.held is None and (progress.scan or not progress.held_scan):
             return
+        if not is_warehouse(sender.bucket):
+            self.error = _DISABLED
+            return
         if self._barrier is None:
             due = sender.replication.due_catalog(sender.destination, await self._current())
             self._barrier = (
@@ -165,7 +172,7 @@ class WarehouseOrder:
             )
         position, date, is_after_scans = self._barrier
         (home,) = await self._catalog.changes(sender.bucket, {self._home: FROM_END}, 0)
-        if self._progress_in(home).catalog_date >= date or not is_warehouse(sender.bucket):
+        if self._progress_in(home).catalog_date >= date:
             progress.released, self._barrier = position, None
             if progress.held_scan and is_after_scans:
                 self._start_scan(Scan(progress.held_scan) | Scan.DELETIONS)

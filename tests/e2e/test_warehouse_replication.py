@@ -176,6 +176,18 @@ def test_deletions_survive_an_overflow_of_the_log_while_they_wait(lake):
 
 
 @slow
+def test_emptying_a_former_warehouse_spares_the_replica(lake):
+    replicate(lake.one, lake.name, "peer", whole(lake.name))
+    wait_for_catalog(lake.a, lake.name)
+    with RawClient("127.0.0.1", lake.a.port, lake.a.access_key, lake.a.secret_key) as client:
+        client.send(client.signed(RawCall("DELETE", f"/_/api/v1/warehouses/{lake.name}")))
+    for listed in lake.one.list_objects_v2(Bucket=lake.name)["Contents"]:
+        lake.one.delete_object(Bucket=lake.name, Key=listed["Key"])
+    wait_until(lambda: "no longer a warehouse" in run_command(lake.a, "status", lake.name)[1])
+    assert rows_at(lake.b, lake.name) == {"t": [0]}
+
+
+@slow
 def test_files_from_before_the_rule_need_a_resync(lake):
     replicate(lake.one, lake.name, "peer")
     lake.table.append(row(1))
