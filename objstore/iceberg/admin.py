@@ -58,10 +58,11 @@ class WarehouseTableNamed(WarehouseNamed, frozen=True, forbid_unknown_fields=Tru
 
 
 class WarehouseNamespace(Struct, frozen=True):
-    """A namespace with the names of its tables."""
+    """A namespace with the names of its tables and views."""
 
     levels: tuple[str, ...]
     tables: list[str]
+    views: list[str]
 
 
 class WarehouseStatus(Struct, frozen=True, kw_only=True):
@@ -238,8 +239,9 @@ class WarehousesApi:
             credential_seconds=warehouse.credential_s,
             clients=client_settings(uri, bucket.name, bucket.region),
             namespaces=[
-                WarehouseNamespace(levels, sorted(state.namespace(levels).tables))
+                WarehouseNamespace(levels, sorted(entry.tables), sorted(entry.views))
                 for levels in sorted(state.all_namespaces())
+                for entry in (state.namespace(levels),)
                 if files.may_list(folder_of(levels))
             ],
             unfinished_purges=[

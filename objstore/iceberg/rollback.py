@@ -1,4 +1,4 @@
-"""Rollback of one table to a bucket snapshot.
+"""Rollback of one table or view to a bucket snapshot.
 
 A rollback takes an undo snapshot, runs a restore that deletes nothing for each location of the table, and then moves the pointer
 if the undo snapshot still has the current one. It has no record of its own: the client repeats its request with the rollback's
@@ -11,6 +11,7 @@ import asyncio
 import secrets
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -46,6 +47,8 @@ __all__ = ["NewTableRollback", "Rollbacks", "TableRollback"]
 _POLL_S: Final = 0.02
 _POLLS: Final = 50
 """A request waits about 1 second for the restores."""
+
+_Entry = tuple[TableName, Table]
 
 
 class NewTableRollback(Struct, frozen=True, forbid_unknown_fields=True):
@@ -87,13 +90,13 @@ class _Move:
 
     name: TableName
     target: Table
-    previous: tuple[TableName, Table] | None
+    previous: _Entry | None
     namespace_properties: dict[str, str]
 
     @property
     def after(self) -> Table:
         """The table keeps its later locations, because their files stay."""
-        later = () if self.previous is None else self.previous[1].locations
+        later = () if self.previous is None or self.name.is_view else self.previous[1].locations
         return Table(self.target.metadata, tuple(dict.fromkeys(self.target.locations + later)))
 
     def apply(self, state: CatalogState) -> CatalogState:
@@ -148,24 +151,17 @@ class Rollbacks:
         """Authorize and check the rollback against the undo snapshot `start`, or the live bucket for 0."""
         old, new = (replace(files, bucket=view_of(files.bucket, one)) for one in (snapshot, start))
         then, now = await self._store.read(old), await self._store.read(new)
-        source = _named(then, name) or _located(then, now.find(name))
+        source = _named(then, name) or _located(then, _named(now, name))
         if source is None:
             await files.require("ListObjectsV2", name.folder)
-            raise NoSuchTable(f"The table {name} does not exist in the snapshot.")
-        target, previous = source[1], _located(now, source[1])
+            raise NoSuchTable(f"The snapshot has no table or view {name}.")
+        name, target = name._replace(is_view=source[0].is_view), source[1]
         for key in (target.metadata, *(f"{one}/" for one in target.locations)):
             await files.require("PutObject", key)
-        uuid = await _uuid(old, target)
-        if previous is not None and previous[1].metadata != target.metadata:
-            with suppress(NotFound, BadRequest):  # A rollback repairs a lost or damaged file.
-                if await _uuid(files, previous[1]) != uuid:
-                    where = files.uri(previous[1].locations[0])
-                    raise AlreadyExists(f"{where} now belongs to another table. Drop that first.")
+        previous = await _successor(files, now, name, source, await _uuid(old, target))
         if previous is not None:
             operation = "PutObject" if previous[0] == name else "DeleteObject"
             await files.require(operation, previous[1].metadata)
-        if _named(now, name) not in (None, previous):
-            raise AlreadyExists(f"The name {name} now belongs to another table. Rename that first.")
         if (namespace := SEPARATOR.join(name.namespace)) not in now.namespaces:
             await files.require("PutObject", folder_of(name.namespace))
         entry = then.namespaces.get(namespace)
@@ -268,25 +264,42 @@ def _is_same(one: RestoreRun, other: RestoreRun) -> bool:
     return all(getattr(one, name) == getattr(other, name) for name in fields)
 
 
-def _named(state: CatalogState, name: TableName) -> tuple[TableName, Table] | None:
-    table = state.find(name)
-    return None if table is None else (name, table)
+async def _successor(
+    files: BucketFiles, now: CatalogState, name: TableName, source: _Entry, uuid: object
+) -> _Entry | None:
+    """Return what has become of a table of the snapshot. Raises if another table has its location or the name."""
+    located, named = _located(now, source), _named(now, name)
+    found, is_same = located or named, located is not None
+    if found is not None and found[1].metadata != source[1].metadata:
+        with suppress(NotFound, BadRequest):  # A rollback repairs a lost or damaged file.
+            is_same = await _uuid(files, found[1]) == uuid
+    if located is not None and not is_same:
+        where = files.uri(located[1].locations[0])
+        raise AlreadyExists(f"{where} now belongs to another table. Drop that one first.")
+    if named is not None and not (is_same and named == found):
+        raise AlreadyExists(f"The name {name} now belongs to another table. Rename that one first.")
+    return found
 
 
-def _located(state: CatalogState, other: Table | None) -> tuple[TableName, Table] | None:
-    """Find a table of another state under any name. A table never loses a location."""
-    locations = set(() if other is None else other.locations)
-    for levels in state.all_namespaces():
-        for name, table in state.namespace(levels).tables.items():
+def _named(state: CatalogState, name: TableName) -> _Entry | None:
+    names = (name._replace(is_view=is_view) for is_view in (False, True))
+    return next(((one, table) for one in names if (table := state.find(one))), None)
+
+
+def _located(state: CatalogState, other: _Entry | None) -> _Entry | None:
+    """Find a table of another state under any name. A table keeps its earlier locations."""
+    locations = set(() if other is None else other[1].locations)
+    for levels, is_view in product(state.all_namespaces(), (False, True)):
+        for name, table in state.namespace(levels).of_kind(is_view=is_view).items():
             if not locations.isdisjoint(table.locations):
-                return TableName(levels, name), table
+                return TableName(levels, name, is_view), table
     return None
 
 
-class _Identified(Struct, rename="kebab"):
+class _Identified(Struct, frozen=True, rename="kebab"):
     table_uuid: object = None
+    view_uuid: object = None
 
 
-async def _uuid(files: BucketFiles, table: Table) -> object:
-    document = await read_metadata(files, table.metadata)
-    return msgspec.json.decode(document, type=_Identified).table_uuid
+async def _uuid(files: BucketFiles, table: Table) -> _Identified:
+    return msgspec.json.decode(await read_metadata(files, table.metadata), type=_Identified)

@@ -23,6 +23,7 @@ from tests.console.controls import (
     text,
     wait_for_toast,
 )
+from tests.http.test_iceberg_views import view
 from tests.kit.clients.actor import allow, policy
 from tests.kit.clients.iceberg import SCHEMA, appending, table_path
 from tests.kit.machines.corruptions import flip, shard_files
@@ -305,12 +306,13 @@ def test_iceberg_tables_with_their_schemas_and_snapshots(go, console, bucket):
         for path, body in (
             ("namespaces", {"namespace": ["shop", "eu"]}),
             ("namespaces/shop%1Feu/tables", {"name": "<b>orders", "schema": SCHEMA}),
+            ("namespaces/shop/views", view("totals")),
             (table_path("shop.eu.<b>orders"), appending(2**62 + 1, number=1)),
         ):
             http.post(f"{bucket}/{path}", json=body).raise_for_status()
     page = go("tables")
     page.set_viewport_size({"width": 320, "height": 640})
-    for link, shown in ((bucket, f"ATTACH '{bucket}'"), ("<b>orders", f"{2**62 + 1} (main)")):
+    for link, shown in ((bucket, "totals"), ("<b>orders", f"{2**62 + 1} (main)")):
         page.get_by_role("link", name=link).click()
         page.get_by_text(shown).wait_for()
         assert Axe().run(page).response["violations"] == []

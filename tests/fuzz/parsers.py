@@ -29,6 +29,8 @@ from objstore.admin.replication_verify import decode_position
 from objstore.api.minio import encryption, remote_targets
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
+from objstore.cli.admin.warehouse_files import split_yaml
+from objstore.cli.errors import RequestError
 from objstore.cluster.etcd.stored_state import decode_state as decode_etcd_state
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
@@ -472,6 +474,8 @@ def fuzz_feed_token(data: bytes) -> None:
 def fuzz_iceberg(data: bytes) -> None:
     """A path, a form, a location, a body or the catalog object: no folder or location has a wildcard or leaves its prefix."""
     keys = []
+    with suppress(RequestError):
+        assert "".join(split_yaml(_text(data), "catalog: lake:")).startswith(_text(data))
     with suppress(CatalogError):
         target = iceberg_routes.resolve("GET", data)
         keys += [target.table.folder[:-1]] if target.name else []

@@ -83,7 +83,7 @@ def test_no_s3_request_changes_the_catalog_object(play):
         assert await client.fails("GET", "namespaces") == (404, "NoSuchWarehouse")
         own = json.loads(before[CATALOG_KEY])
         wide = own | {"namespaces": {"db": {"tables": {"t": ["x", ["*"]]}}}}
-        for foreign in ([], own | {"bucket": "other"}, own | {"format": 2}, wide):
+        for foreign in ([], own | {"bucket": "other"}, own | {"format": 3}, wide):
             await s3.ok("PUT", CATALOG_KEY, json.dumps(foreign).encode())
             assert (await web.ask("PUT", WAREHOUSE, body=b"{}")).status == 409
 

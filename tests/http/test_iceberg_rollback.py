@@ -10,6 +10,7 @@ import pytest
 from objstore.service.pitr.writer import RestoreWriter
 from tests.http.test_iceberg_access import user
 from tests.http.test_iceberg_buckets import send_xml
+from tests.http.test_iceberg_views import VIEWS, V, replacing, view
 from tests.kit.clients.iceberg import CATALOG_KEY, IcebergClient, appending, table_path
 from tests.kit.clients.restore import RestoreClient
 
@@ -108,6 +109,24 @@ def test_renamed_moved_and_purged_tables_return(play):
         assert await scene.outcome() == "done"
         assert (await client.tables(), await client.snapshot_ids("db.t")) == (["t"], [1])
         assert (await scene.contents())["t/data"] == b"good"
+
+    play(story)
+
+
+def test_a_view_is_listed_and_goes_back_like_a_table(play):
+    async def story(scene, client):
+        created = await client.ok("POST", VIEWS, view())
+        (listed,) = (await scene.api("GET", "warehouses/box"))["namespaces"]
+        assert (listed["tables"], listed["views"]) == (["other", "t"], ["v"])
+        snapshot, change = await scene.snapshot(), replacing("SELECT 2")
+        change["updates"].append({"action": "set-location", "location": "s3://box/moved"})
+        for request in (("POST", V, change), ("DELETE", V)):
+            await client.ok(*request)
+            assert await scene.outcome("v", snapshot=snapshot) == "done"
+            assert (await client.ok("GET", V))["metadata"] == created["metadata"]
+        await client.ok("DELETE", V)
+        await client.create("db.v")
+        assert await scene.outcome("v", snapshot=snapshot) == "AlreadyExists"
 
     play(story)
 

@@ -139,7 +139,7 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
 @admin_command(
     warehouse,
     "show",
-    "Show the namespaces and tables of a warehouse, and the settings for its clients.",
+    "Show the namespaces, tables and views of a warehouse, and the settings for its clients.",
     "  objstore-node warehouse show lake",
 )
 @click.argument("bucket")
@@ -158,6 +158,8 @@ async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json
     echo(f"Vended credentials last {status['credential_seconds'] / 3600:g} h.")
     for namespace in status["namespaces"]:
         echo(f"{'.'.join(namespace['levels'])}: {', '.join(namespace['tables']) or '(no tables)'}")
+        if views := namespace.get("views"):
+            echo(f"  Views: {', '.join(views)}")
     for location in status["unfinished_purges"]:
         echo(f"Unfinished purge: {location}")
     _print_settings(status, None)
@@ -166,7 +168,7 @@ async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json
 @admin_command(
     warehouse,
     "rollback",
-    "Return one table to the state that it has in a bucket snapshot. Other tables are not changed.\n\n"
+    "Return one table or view to the state that it has in a bucket snapshot. Other tables are not changed.\n\n"
     "It brings back the files that were deleted or overwritten since, deletes none, and takes a snapshot with which you can "
     "undo it. The table may have been dropped or renamed. Stop its writers first: a commit meanwhile makes the rollback fail. "
     "If the command is interrupted, repeat it. Write a dot within a name as `\\.`. It raises the feature level to 4. "

@@ -14,7 +14,7 @@ import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-/** @typedef {{clients: Record<string, string>, namespaces: {levels: string[], tables: string[]}[]}} Warehouse */
+/** @typedef {{clients: Record<string, string>, namespaces: {levels: string[], tables: string[], views?: string[]}[]}} Warehouse */
 /**
  * @typedef {{location: string, metadata_location: string, format_version: number, partitioning: string[],
  *   properties: Record<string, string>, snapshots_count: number,
@@ -23,7 +23,7 @@ import { t } from "../texts.js";
  */
 
 const SEPARATOR = "\x1f";
-const CLIENTS = { pyiceberg: "PyIceberg (.pyiceberg.yaml)", duckdb: "DuckDB", spark: "Spark" };
+const CLIENTS = { pyiceberg: "PyIceberg (.pyiceberg.yaml)", duckdb: "DuckDB", spark: "Spark", clickhouse: "ClickHouse", trino: "Trino" };
 
 /** @type {(path: string, signal: AbortSignal) => Promise<any>} */
 const read = (path, signal) => ask("GET", `api/v1/warehouses${path}`, undefined, signal);
@@ -68,7 +68,7 @@ function Namespaces({ bucket }) {
       "div",
       { class: "settings" },
       !namespaces.length && h("p", null, t("tables.no-namespaces")),
-      namespaces.map(({ levels, tables }) =>
+      namespaces.map(({ levels, tables, views = [] }) =>
         h(
           "section",
           { key: levels.join(SEPARATOR) },
@@ -80,6 +80,10 @@ function Namespaces({ bucket }) {
               none: t("tables.none"),
               items: tables.map((table) => link(href("tables", bucket, "", { namespace: levels.join(SEPARATOR), table }), table)),
             }),
+            views.length > 0 && [
+              h("h3", null, t("tables.views")),
+              h(ItemList, { none: "", items: views.map((view) => h("li", { key: view }, h(Name, null, view))) }),
+            ],
           ),
         ),
       ),
