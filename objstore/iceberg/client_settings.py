@@ -45,6 +45,8 @@ def client_settings(uri: str, bucket: str, region: str = "us-east-1") -> dict[st
         "s3.endpoint": endpoint,
         "s3.region": region,
         "s3.path-style-access": "true",
+        # PyIceberg cannot read position delete files in Trino's default encoding.
+        "parquet.writer.delta-length-byte-array-encoding-enabled": "false",
     }
     return {
         "pyiceberg": f"catalog:\n  {name}:\n"

@@ -6,6 +6,7 @@ the same request continues a purge that was interrupted.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -72,6 +73,10 @@ async def _drop(
         return state.without_table(name).with_purges(name, table.locations if purges else ())
 
     before = await store.change(files, change)
+    if name.is_view and not await _is_gc_disabled(files, before.table(name)):
+        # As in Java's JDBC catalog. No engine removes the orphan files of a view, and dbt drops views in every run.
+        with suppress(CatalogError, ObjstoreError):
+            await files.delete(before.table(name).metadata)
     return list(before.table(name).locations) if purges else []
 
 

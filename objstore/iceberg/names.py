@@ -35,7 +35,8 @@ LOCATION_BYTES_MAX: Final = 512
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _ESCAPED: Final = re.compile(r"^\.|[^\w.-]")
-_SEGMENT: Final = re.compile(r"[\w.~=+@,:-]+")
+_SEGMENT: Final = re.compile(r"[\w .~=+@,:!&'()\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff-]+")
+"""Characters that neither a policy nor a client's URI parser interprets. Trino puts table names into locations unescaped."""
 _URI: Final = re.compile(r"s3[an]?://([^/]*)/?(.*)", re.DOTALL)
 
 
@@ -96,7 +97,7 @@ def key_of(bucket: str, uri: str) -> str:
     if not is_safe or segments[0] == ".objstore":
         raise BadRequest(
             f"The location {uri[:200]!r} must name a folder of the bucket other than .objstore. "
-            "It can contain letters, digits and _.~=+@,:- but no empty, . or .. segment."
+            "It can contain letters, digits, spaces and _.~=+@,:!&'()- but no empty, . or .. segment."
         )
     return key
 

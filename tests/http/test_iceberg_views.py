@@ -42,7 +42,7 @@ def replacing(sql, dialect="spark"):
 
 def test_a_view_is_replaced_renamed_dropped_and_registered(play):
     async def story(client, _):
-        body = view(properties={"version.history.num-entries": "3"})
+        body = view(properties={"version.history.num-entries": "3", "gc.enabled": "false"})
         created = await client.ok("POST", VIEWS, body, VENDED)
         assert "storage-credentials" not in created
         for number in range(2, 8):
