@@ -44,6 +44,7 @@ from objstore.testing.buckets import remove_bucket
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port
 from objstore.testing.raw_client import RawCall
+from objstore.testing.warehouses import open_catalog
 from tests.console.conftest import running_browser, sign_in, watched
 from tests.kit.clients.processes import answering_processes, scatter, workers_of
 from tests.kit.fakes.peer_nodes import silent_address
@@ -477,6 +478,24 @@ def test_a_new_warehouse_has_one_partition_and_an_existing_bucket_stays_spread(
         assert "Warning" not in result.stderr
         with OwnClient(gateway) as client:
             remove_bucket(client, name)
+
+
+def test_a_purged_iceberg_table_is_rolled_back_in_a_spread_bucket(gateway, monkeypatch):
+    monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", gateway.access_key)
+    monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", gateway.secret_key)
+    with gateway.bucket() as bucket, open_catalog(gateway, bucket) as catalog:
+        from pyiceberg.schema import Schema
+
+        catalog.create_namespace("db")
+        created = catalog.create_table("db.t", Schema())
+        with OwnClient(gateway) as client:
+            path = f"/_/api/v1/buckets/{bucket}/snapshots"
+            client.ask(RawCall("POST", path, body=b'{"name": "good"}'))
+        catalog.purge_table("db.t")
+        words = ["rollback", bucket, "db.t", "--snapshot", "good", "--url", gateway.endpoint_url]
+        result = CliRunner().invoke(warehouse, words, standalone_mode=False)
+        assert result.return_value == 0, result.output
+        assert catalog.load_table("db.t").metadata_location == created.metadata_location
 
 
 def test_every_node_shows_what_all_do_and_its_own_past(cluster):

@@ -94,7 +94,8 @@ async def create(  # noqa: PLR0913 - its options
 ) -> None:
     if output is not None and only is None:
         raise click.UsageError("--output needs --client.")
-    is_redirected = output is None and not no_user and restrict_output_file()
+    prints_keys = not no_user if output is None else is_json
+    is_redirected = prints_keys and restrict_output_file()
     seconds = None if credential_hours is None else round(credential_hours * 3600)
     try:
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})

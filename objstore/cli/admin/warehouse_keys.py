@@ -51,7 +51,9 @@ async def warehouse_user(
     name, arn = f"iceberg-{status['bucket']}"[:64], f"arn:aws:s3:::{status['bucket']}"
     identity = await client("sts", "GetCallerIdentity")
     if identity.findtext(".//Account") != status["owner_account"]:
-        return _without_keys("The bucket belongs to another account.", is_required=is_required)
+        return _without_keys(
+            "The bucket belongs to another account, so it gets no user.", is_required=False
+        )
     try:
         await client("iam", "CreateUser", UserName=name)
     except RequestError as error:
