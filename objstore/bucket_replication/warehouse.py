@@ -11,11 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from msgspec import msgpack
 
 from objstore.bucket_replication.authorization import withhold
+from objstore.bucket_replication.failures import Name
 from objstore.bucket_replication.key_queues import KeyQueues
 from objstore.bucket_replication.sender import Sender, Work
 from objstore.bucket_replication.site_writer import SiteWriter
@@ -42,10 +44,13 @@ _DISABLED: Final = (
 )
 
 
-class _Cut(NamedTuple):
+@dataclass
+class _Cut:
     catalog: ObjectVersion
     ends: list[int]
     vanished: list[int]
+    failed: set[Name] | None = None
+    """The failures when the ends were reached. Later ones do not delay this catalog."""
 
 
 class WarehouseOrder:
@@ -206,8 +211,17 @@ class WarehouseOrder:
     async def _complete_catalog(self) -> ObjectVersion | None:
         """Return the catalog of the cut if the destination has all its files."""
         progress, parts = self._progress, await self._partitions()
-        cause = self._blockage([part for _, part in parts])
-        progress.catalog_error = cause or self._rejection
+        failed = {(f.key, f.version_id) for _, p in parts for f in p.failures if not f.is_delete}
+        unlisted = any(part.unlisted for _, part in parts)
+        lacking = sum(part.lacking for _, part in parts if part.checked == progress.checked)
+        progress.catalog_error = self._rejection
+        if failed or unlisted:
+            progress.catalog_error = "it waits for the objects that have failed"
+        elif lacking:
+            resync = f"run `objstore-node replication resync {self._sender.bucket.name}`"
+            progress.catalog_error = (
+                f"the destination lacks {lacking:,} of the existing objects; {resync}"
+            )
         if any(part.scan or part.checked != progress.checked for _, part in parts):
             self._cut = None  # A scan misses the files that are deleted before it reaches them.
             return None
@@ -219,10 +233,13 @@ class WarehouseOrder:
             if catalog is None or self._check_of(catalog) != progress.checked:
                 return None
             self._cut = _Cut(catalog, [end for end, _ in await self._partitions()], vanished)
-        is_sent = all(
-            part.has_sent(end) for (_, part), end in zip(parts, self._cut.ends, strict=True)
-        )
-        return self._cut.catalog if is_sent and not cause else None
+        cut = self._cut
+        if unlisted or not all(
+            part.has_sent(end) for (_, part), end in zip(parts, cut.ends, strict=True)
+        ):
+            return None
+        cut.failed = failed if cut.failed is None else cut.failed & failed
+        return None if cut.failed or lacking else cut.catalog
 
     async def _partitions(self) -> list[tuple[int, Progress]]:
         """Return the end of each log, and a copy of its progress. That of other partitions is as last saved."""
@@ -236,14 +253,6 @@ class WarehouseOrder:
             return progress_of(msgpack.encode(self._progress))
         cursor = page.state.cursors.get(consumer_name(self._sender.destination))
         return progress_of(cursor.state if cursor else b"")
-
-    def _blockage(self, parts: Sequence[Progress]) -> str:
-        if any(p.unlisted or not all(one.is_delete for one in p.failures) for p in parts):
-            return "it waits for the objects that have failed"
-        if lacking := sum(p.lacking for p in parts if p.checked == self._progress.checked):
-            resync = f"run `objstore-node replication resync {self._sender.bucket.name}`"
-            return f"the destination lacks {lacking:,} of the existing objects; {resync}"
-        return ""
 
     async def _send(self, catalog: ObjectVersion) -> str:
         sender, name = self._sender, self._sender.destination

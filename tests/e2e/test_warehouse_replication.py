@@ -35,7 +35,7 @@ from tests.kit.clients.bucket_replication import (
     verify,
     wait_for_delivery,
 )
-from tests.kit.clients.iceberg import CATALOG_KEY
+from tests.kit.clients.iceberg import CATALOG_KEY, SCHEMA
 from tests.kit.machines.faulty_proxy import FaultyProxy
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, extract_release
@@ -185,6 +185,30 @@ def test_emptying_a_former_warehouse_spares_the_replica(lake):
         lake.one.delete_object(Bucket=lake.name, Key=listed["Key"])
     wait_until(lambda: "no longer a warehouse" in run_command(lake.a, "status", lake.name)[1])
     assert rows_at(lake.b, lake.name) == {"t": [0]}
+
+
+@slow
+def test_a_view_reaches_the_replica(lake):
+    version = {
+        "version-id": 1,
+        "timestamp-ms": 1,
+        "schema-id": 0,
+        "summary": {},
+        "default-namespace": ["db"],
+    }
+    version["representations"] = [{"type": "sql", "sql": "SELECT 1", "dialect": "spark"}]
+    path, view = (
+        f"/_iceberg/v1/{lake.name}/namespaces/db/views",
+        {"name": "v", "schema": SCHEMA, "view-version": version},
+    )
+    created = lake.catalog._session.post(lake.a.endpoint_url + path, json=view).json()
+    replicate(lake.one, lake.name, "peer", whole(lake.name))
+    wait_for_catalog(lake.a, lake.name)
+    with open_catalog(lake.b, lake.name) as replica:
+        assert (
+            replica._session.get(f"{lake.b.endpoint_url}{path}/v").json()["metadata"]
+            == created["metadata"]
+        )
 
 
 @slow

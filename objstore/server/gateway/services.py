@@ -18,6 +18,7 @@ from objstore.iam.principals import PrincipalIds
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD, STANDALONE_SPREAD
 from objstore.model.errors import BadRequestError, check
+from objstore.model.features import ICEBERG_VIEWS
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
@@ -126,6 +127,7 @@ class Services:
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self.lost_data = LostData(control)
+        self._check_catalog = partial(_check_catalog, FeatureGate(control))
         self._linker = Linker(catalog, data, FeatureGate(control), ids, self.lost_data)
         self.snapshots = SnapshotRegistry(registry, control, catalog, ids, clock)
         self._all: tuple[object, ...] = (
@@ -170,7 +172,9 @@ class Services:
         self.restore_writer = partial(
             RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, hash_pool, ids
         )
-        self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool, _check_catalog)
+        self._merges = MergeService(
+            catalog, writes, ingest, ids, keys, hash_pool, self._check_catalog
+        )
         return (
             self._merges,
             ObjectService(catalog, writes, ingest, reader, ids, keys),
@@ -215,10 +219,13 @@ class Services:
         return self._locks.with_checks(self._merges.with_merges(found))
 
 
-async def _check_catalog(data: bytes, bucket: str) -> None:
+async def _check_catalog(features: FeatureGate, data: bytes, bucket: str) -> None:
     from objstore.iceberg import errors, state  # noqa: PLC0415 - loaded on first use
 
     try:
-        await asyncio.to_thread(lambda: state.decode_state(data, bucket).validate())
+        catalog = await asyncio.to_thread(state.decode_state, data, bucket)
+        await asyncio.to_thread(catalog.validate)
     except errors.CatalogError as error:
         raise BadRequestError(error.message) from error
+    if catalog.has_views:
+        await features.require(ICEBERG_VIEWS)
