@@ -268,7 +268,7 @@ NEEDS = {
         "run the tests as root (subdomains of localhost need a private hosts file)",
     ),
     "more-clients": Need(
-        "polars, Delta Lake, Iceberg, zarr, DuckDB, duplicity, aioboto3 and boto3 1.36",
+        "polars, Delta Lake, Iceberg, zarr, DuckDB, Spark, ClickHouse, duplicity, aioboto3 and boto3 1.36",
         _why_no_more_clients,
         "run `make clients-all`",
     ),
@@ -325,7 +325,7 @@ NEEDS = {
     ),
 }
 OPTIONAL_IN_CI = {
-    "more-clients": "four more environments with large packages",
+    "more-clients": "more environments with large packages",
     "iceberg-java": "only an extended test uses it",
     "trino": "only an extended test uses it",
     "samba": "only an extended test uses it",

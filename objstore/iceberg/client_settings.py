@@ -57,7 +57,7 @@ def client_settings(uri: str, bucket: str, region: str = "us-east-1") -> dict[st
         "spark": f"spark-sql --packages {','.join(SPARK_PACKAGES)}"
         + "".join(f" \\\n    --conf {key}={value}" for key, value in spark.items()),
         "clickhouse": "SET allow_experimental_database_iceberg = 1, allow_insert_into_iceberg = 1;\n"
-        f"CREATE DATABASE {name} ENGINE = DataLakeCatalog('{uri}')\n"
+        f"CREATE DATABASE IF NOT EXISTS {name} ENGINE = DataLakeCatalog('{uri}')\n"
         f"    SETTINGS catalog_type = 'rest', warehouse = '{bucket}', catalog_credential = 'ACCESS_KEY:SECRET_KEY';",
         "trino": "\n".join(f"{key}={value}" for key, value in trino.items()),
     }
