@@ -110,13 +110,11 @@ def test_the_guide_runs_as_printed(tmp_path):
             wait_until(lambda: "is ready" in log.read_text(), "the server")
             maps = Path(f"/proc/{process.pid}/maps")
             run(warehouse)
-            assert "pydantic" not in maps.read_text()
             query = f"python -W error::DeprecationWarning:pyiceberg -c {shlex.quote(program)}"
             assert run(query) == output
             repeat_the_guide(run, warehouse, tmp_path / ".pyiceberg.yaml")
             assert run(query) == output
-            assert "pydantic" in maps.read_text()
-            assert not re.search("_sqlite3|libsqlite|libarrow", maps.read_text())
+            assert not re.search("pydantic|_sqlite3|libsqlite|libarrow", maps.read_text())
         finally:
             process.terminate()
     shown = client_settings("http://127.0.0.1:9000/_iceberg", "lake")

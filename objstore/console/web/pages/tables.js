@@ -14,7 +14,8 @@ import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-/** @typedef {{clients: Record<string, string>, namespaces: {levels: string[], tables: string[], views?: string[]}[]}} Warehouse */
+/** @typedef {{levels: string[], tables: string[], views?: string[]}} Namespace */
+/** @typedef {{clients: Record<string, string>, namespaces: Namespace[]}} Warehouse */
 /**
  * @typedef {{location: string, metadata_location: string, format_version: number, partitioning: string[],
  *   properties: Record<string, string>, snapshots_count: number,
@@ -23,7 +24,13 @@ import { t } from "../texts.js";
  */
 
 const SEPARATOR = "\x1f";
-const CLIENTS = { pyiceberg: "PyIceberg (.pyiceberg.yaml)", duckdb: "DuckDB", spark: "Spark", clickhouse: "ClickHouse", trino: "Trino" };
+const CLIENTS = {
+  pyiceberg: "PyIceberg (.pyiceberg.yaml)",
+  duckdb: "DuckDB",
+  spark: "Spark",
+  clickhouse: "ClickHouse",
+  trino: "Trino",
+};
 
 /** @type {(path: string, signal: AbortSignal) => Promise<any>} */
 const read = (path, signal) => ask("GET", `api/v1/warehouses${path}`, undefined, signal);
