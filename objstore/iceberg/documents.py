@@ -14,7 +14,6 @@ __all__ = [
     "BODY_BYTES_MAX",
     "CommitTable",
     "CommitTransaction",
-    "CommitView",
     "CreateNamespace",
     "CreateTable",
     "CreateView",
@@ -70,7 +69,7 @@ class CreateTable(Struct, frozen=True, rename="kebab"):
     partition_spec: Json | None = None
     write_order: Json | None = None
     stage_create: bool | None = None
-    properties: dict[str, str] | None = None
+    properties: dict[str, str | int | bool] | None = None
 
 
 class CreateView(Struct, frozen=True, rename="kebab"):
@@ -99,17 +98,11 @@ class RenameTable(Struct, frozen=True):
 
 
 class CommitTable(Struct, frozen=True):
-    """The body of updateTable, and one change of a transaction."""
+    """The body of updateTable and replaceView, and one change of a transaction."""
 
-    updates: list[Json]
-    requirements: list[Json]
+    updates: list[Json] | None = None
+    requirements: list[Json] | None = None
     identifier: Identifier | None = None
-
-
-class CommitView(CommitTable, frozen=True):
-    """The body of replaceView."""
-
-    requirements: list[Json] = []
 
 
 class CommitTransaction(Struct, frozen=True, rename="kebab"):

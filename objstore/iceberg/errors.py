@@ -15,6 +15,7 @@ __all__ = [
     "CommitFailed",
     "CommitStateUnknown",
     "Forbidden",
+    "IllegalArgument",
     "MethodNotAllowed",
     "NamespaceNotEmpty",
     "NoSuchNamespace",
@@ -48,6 +49,12 @@ class BadRequest(CatalogError):
     """The request is invalid or exceeds a limit."""
 
     status, type = 400, "BadRequestException"
+
+
+class IllegalArgument(BadRequest):
+    """An invalid request for which Java's clients expect the exception of their own validation."""
+
+    type = "IllegalArgumentException"
 
 
 class NotAuthorized(CatalogError):

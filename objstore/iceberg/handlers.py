@@ -11,7 +11,7 @@ import msgspec
 
 from objstore.iam.sessions import Sessions
 from objstore.iceberg import documents
-from objstore.iceberg.documents import CommitTable, CommitView, CreateTable, CreateView, Json, parse
+from objstore.iceberg.documents import CommitTable, CreateTable, CreateView, Json, parse
 from objstore.iceberg.dropping import drop_table
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.files import BucketFiles
@@ -131,7 +131,7 @@ class Handlers:
         await self._tables.find(request.files, request.target.table)
 
     async def update_table(self, request: Request) -> Json:
-        body = parse(request.body, CommitView if request.is_view else CommitTable)
+        body = parse(request.body, CommitTable)
         (loaded,) = await self._tables.commit(request.files, {request.target.table: body})
         return _metadata(request, loaded)
 

@@ -193,8 +193,8 @@ class Tables:
     async def _prepare(
         self, files: BucketFiles, state: CatalogState, name: TableName, request: CommitTable
     ) -> _Change:
-        now, kinds = files.services.clock.now(), [one.get("type") for one in request.requirements]
-        if "assert-create" in kinds and not name.is_view and state.find(name) is None:
+        now = files.services.clock.now()
+        if commits.is_creation(request) and not name.is_view and state.find(name) is None:
             await files.require("PutObject", name.folder)
             state.require_unused(name)
             location = _new_location(files, name)
@@ -217,7 +217,9 @@ class Tables:
             return _Change(name, before, LoadedTable(before, current))
         after = _next_version(files, name, before, result)
         is_moved = after.table.locations[0] not in before.locations
-        if is_moved and not any(one.get("action") == "set-location" for one in request.updates):
+        if is_moved and not any(
+            one.get("action") == "set-location" for one in request.updates or ()
+        ):
             # The client that overwrote the file would move the table with this caller's permissions.
             raise BadRequest(
                 f"{uri} was overwritten, and names a location that is not the table's: {result.location}. "

@@ -19,6 +19,7 @@ from objstore.iceberg.metadata.shapes import require
 __all__ = ["Builder", "Versions", "by_key", "integer_property"]
 
 LAST_ADDED: Final = -1
+_CODEC: Final = "write.metadata.compression-codec"
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,10}")
 
 
@@ -112,6 +113,8 @@ class Builder:
         return self.set("location", location.rstrip("/"))
 
     def set_properties(self, updates: dict[str, str]) -> bool:
+        is_known = updates.get(_CODEC, "none").lower() in {"none", "gzip"}
+        require(is_known, f"The property {_CODEC} must be none or gzip.")
         self.properties.update(updates)
         return bool(updates)
 

@@ -24,6 +24,7 @@ __all__ = [
     "create_by_commit",
     "create_table",
     "create_view",
+    "is_creation",
     "read_table",
     "reading",
     "registered",
@@ -52,7 +53,10 @@ class Metadata(NamedTuple):
 
 def create_table(request: CreateTable, location: str, now_ms: int) -> Metadata:
     """The server numbers the columns and partition fields of a new table."""
-    given = request.properties or {}
+    given = {
+        name: one if isinstance(one, str) else str(one).lower()
+        for name, one in (request.properties or {}).items()
+    }
     schema = schemas.read_schema(request.schema)
     spec = transforms.read_spec(request.partition_spec or {})
     order = transforms.read_order(request.write_order or {})
@@ -103,9 +107,10 @@ def registered(data: bytes, *, is_view: bool) -> Metadata:
     """Check that Java can load a file that a client wants to register."""
     document = parse(data, Json)
     current = document.get("current-snapshot-id")
-    found = (ViewBuilder if is_view else TableBuilder)(document, 0)
-    for schema in document["schemas"]:
-        schemas.read_schema(schema)
+    with reading("The file"):
+        found = (ViewBuilder if is_view else TableBuilder)(document, 0)
+        for schema in document["schemas"]:
+            schemas.require_strict(schema)
     found.require_loadable()
     if isinstance(found, TableBuilder):
         main = found.refs.get(MAIN, {}).get("snapshot-id", current)
@@ -117,13 +122,16 @@ def registered(data: bytes, *, is_view: bool) -> Metadata:
     return Metadata(data, document["location"], found.properties)
 
 
+def is_creation(request: CommitTable) -> bool:
+    kinds = {str(one.get("type")).lower() for one in request.requirements or ()}
+    is_mixed = "assert-create" in kinds and len(kinds) > 1
+    require(not is_mixed, "A commit with assert-create can have no other requirement.")
+    return "assert-create" in kinds
+
+
 def create_by_commit(request: CommitTable, location: str, now_ms: int) -> Metadata:
     """Finish a staged creation."""
-    kinds = {read_requirement(one, is_view=False).type for one in request.requirements}
-    require(
-        kinds == {"assert-create"}, "A commit with assert-create can have no other requirement."
-    )
-    updates = list(map(read_update, request.updates))
+    updates = list(map(read_update, request.updates or ()))
     version = next((one.value for one in updates if one.action == "upgrade-format-version"), 2)
     table = TableBuilder(empty_table(version, location, now_ms), now_ms)
     _apply(table, updates)
@@ -134,8 +142,8 @@ def apply_commit(
     request: CommitTable, current: bytes, uri: str, now_ms: int, *, is_view: bool
 ) -> Metadata | None:
     """Check the requirements and apply the updates. Return None if they change nothing."""
-    requirements = [read_requirement(one, is_view=is_view) for one in request.requirements]
-    updates = list(map(read_update, request.updates))
+    requirements = [read_requirement(one, is_view=is_view) for one in request.requirements or ()]
+    updates = list(map(read_update, request.updates or ()))
     with reading(uri):
         found = (
             ViewBuilder(msgspec.json.decode(current), now_ms)
@@ -154,7 +162,14 @@ def reading(uri: str) -> Iterator[None]:
     """Stored schemas are not validated again for each request, but a client can overwrite a metadata file with anything."""
     try:
         yield
-    except (LookupError, TypeError, AttributeError, RecursionError, msgspec.DecodeError) as error:
+    except (
+        LookupError,
+        TypeError,
+        AttributeError,
+        RecursionError,
+        UnicodeError,
+        msgspec.DecodeError,
+    ) as error:
         raise BadRequest(f"{uri} is not valid Iceberg metadata: {error!r}") from error
 
 

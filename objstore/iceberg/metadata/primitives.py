@@ -11,7 +11,7 @@ from typing import Any, Final
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.metadata.shapes import require
 
-__all__ = ["TIMESTAMPS", "VERSION_3", "checked_default", "family", "type_name"]
+__all__ = ["TIMESTAMPS", "VERSION_3", "checked_default", "comparable", "family", "type_name"]
 
 TIMESTAMPS: Final = frozenset({"timestamp", "timestamptz", "timestamp_ns", "timestamptz_ns"})
 VERSION_3: Final = frozenset(
@@ -88,6 +88,14 @@ def checked_default(value: Any, kind: str, column: str) -> Any:
         is_valid, f"Invalid default value for {column}: {value!r:.100} is not of the type {kind}."
     )
     return value
+
+
+def comparable(default: Any, kind: str) -> str:
+    """Return the same text for the spellings of one default. Java's clients send a schema back in their own."""
+    if not isinstance(default, str) or kind == "string":
+        return repr(default)
+    text = re.sub(rf"{_UTC}\Z", "", default.upper())
+    return text.rstrip("0").rstrip(".") if "." in text else text
 
 
 def _is_valid_text(text: str, name: str, kind: str) -> bool:

@@ -8,7 +8,13 @@ from typing import Any, Final, NamedTuple
 
 from objstore.iceberg.documents import Json
 from objstore.iceberg.metadata import shapes
-from objstore.iceberg.metadata.primitives import VERSION_3, checked_default, family, type_name
+from objstore.iceberg.metadata.primitives import (
+    VERSION_3,
+    checked_default,
+    comparable,
+    family,
+    type_name,
+)
 from objstore.iceberg.metadata.shapes import checked, require
 
 __all__ = [
@@ -18,10 +24,13 @@ __all__ = [
     "content_of",
     "read_schema",
     "require_format_version",
+    "require_strict",
     "with_fresh_ids",
 ]
 
 NESTED: Final = {"struct": (), "list": ("element",), "map": ("key", "value")}
+PATH_CHARACTERS_MAX: Final = 1024
+"""Each child repeats the path of its struct, so long names would take quadratic time."""
 _DEFAULTS: Final = ("initial-default", "write-default")
 
 
@@ -64,6 +73,10 @@ def _children(nested: Json) -> list[Json]:
 def _walk(nested: Json, parent: Column | None) -> Iterator[Column]:
     for field in _children(nested):
         kind, path = field["type"], f"{parent.path}.{field['name']}" if parent else field["name"]
+        is_short = parent is None or len(path) <= PATH_CHARACTERS_MAX
+        require(
+            is_short, f"The path of a nested column exceeds {PATH_CHARACTERS_MAX:,} characters."
+        )
         if isinstance(kind, str):
             yield Column(field, path, family(type_name(kind)), parent)
         else:
@@ -105,6 +118,17 @@ def read_schema(value: Any) -> Json:
             "and have a primitive type other than float or double.",
         )
     return schema
+
+
+def require_strict(schema: Json) -> None:
+    """Check a schema that is stored as it is, without the repairs of `read_schema`."""
+    require(read_schema(schema) and "type" in schema, "Invalid schema: its type is missing.")
+    for field, path, kind, _ in _walk(schema, None):
+        for default in (field[name] for name in _DEFAULTS if name in field):
+            is_valid = (
+                isinstance(default, float) if kind in {"float", "double"} else default is not None
+            )
+            require(is_valid, f"Invalid default value for {path}: {default!r:.100}")
 
 
 def _can_identify(column: Column) -> bool:
@@ -153,7 +177,8 @@ def content_of(schema: Json) -> Hashable:
         (
             *(field["id"], path, field["required"], parent and parent.field["id"]),
             kind if kind in NESTED else type_name(field["type"]),
-            *(repr(field.get(name)) for name in ("doc", *_DEFAULTS)),
+            repr(field.get("doc")),
+            *(comparable(field.get(name), kind) for name in _DEFAULTS),
         )
         for field, path, kind, parent in _walk(schema | {"type": "struct"}, None)
     )

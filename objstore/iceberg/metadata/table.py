@@ -166,6 +166,7 @@ class TableBuilder(Builder):
                 f"Cannot add snapshot with sequence number {number} older than last sequence number {last}"
             )
         if self.version >= 3:
+            require("manifest-list" in snapshot, "Cannot add a snapshot: v3 needs a manifest-list")
             require("first-row-id" in snapshot, "Cannot add a snapshot: first-row-id is null")
             if (first := snapshot["first-row-id"]) < table["next-row-id"]:
                 raise CommitFailed(
@@ -195,7 +196,8 @@ class TableBuilder(Builder):
         name, snapshot_id = update["ref-name"], update["snapshot-id"]
         ref = {key: value for key, value in update.items() if key not in {"action", "ref-name"}}
         ref["type"] = ref["type"].lower()
-        if self.refs.get(name) == ref:
+        present = self.refs.get(name, {})
+        if all(present.get(key) == ref.get(key) for key in shapes.Ref.__struct_encode_fields__):
             return False
         require(
             snapshot_id in self.snapshots, f"Cannot set {name} to unknown snapshot: {snapshot_id}"
@@ -296,11 +298,12 @@ class TableBuilder(Builder):
 
     def _log_previous_file(self, uri: str | None) -> tuple[str, ...]:
         log = self.document.setdefault("metadata-log", [])
+        if uri is None:
+            return ()
         kept = max(
             1, integer_property(self.properties, "write.metadata.previous-versions-max", 100)
         )
-        if uri is not None:
-            log.append({"timestamp-ms": self.document["last-updated-ms"], "metadata-file": uri})
+        log.append({"timestamp-ms": self.document["last-updated-ms"], "metadata-file": uri})
         dropped, log[:] = log[:-kept], log[-kept:]
         deletes = self.properties.get("write.metadata.delete-after-commit.enabled", "")
         return tuple(entry["metadata-file"] for entry in dropped if deletes.lower() == "true")

@@ -36,6 +36,7 @@ _CONTENT: Final = ("source-id", "transform", "name", "direction", "null-order")
 def read_spec(value: Any) -> Json:
     """Return a checked copy. The fields get IDs if they have none."""
     fields = _read_fields(value, shapes.PartitionField, "partition spec")
+    typed(value.get("spec-id"), shapes.Int | None, "spec-id")
     has_ids = {"field-id" in one for one in fields}
     require(len(has_ids) < 2, "Invalid partition spec: only some of its fields have a field-id.")
     numbered = [{"field-id": n} | one for n, one in enumerate(fields, FIRST_FIELD_ID)]
@@ -119,4 +120,6 @@ def _require_source_type(field: Json, source: Column | None) -> None:
     else:
         name = f"{found[1]}[" if (found := _WIDTH.fullmatch(transform)) else transform.strip("[")
         fits = name not in _SOURCES or source.kind in _SOURCES[name]
-    require(fits, f"Invalid source type {source.kind} of {source.path} for transform: {transform}")
+    require(
+        fits, f"Invalid source type {source.kind} of {source.path:.100} for transform: {transform}"
+    )

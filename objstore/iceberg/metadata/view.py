@@ -7,6 +7,7 @@ from typing import Final
 from uuid import uuid4
 
 from objstore.iceberg.documents import Json
+from objstore.iceberg.errors import IllegalArgument
 from objstore.iceberg.metadata import shapes
 from objstore.iceberg.metadata.builder import Builder, Versions, integer_property
 from objstore.iceberg.metadata.history import after_last_gap
@@ -63,8 +64,10 @@ class ViewBuilder(Builder):
         schema = self.schemas.get(self.schemas.resolve(version["schema-id"]))
         seen = set[str]()
         for dialect in _dialects(version):
-            message = f"Invalid view version: Cannot add multiple queries for dialect {dialect}"
-            require(dialect not in seen, message)
+            if dialect in seen:
+                raise IllegalArgument(
+                    f"Invalid view version: Cannot add multiple queries for dialect {dialect}"
+                )
             seen.add(dialect)
         version = version | {"schema-id": schema["schema-id"]}
         if (stored := self._versions.add(version, at_least=version["version-id"])) is not None:

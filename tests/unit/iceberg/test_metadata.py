@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from objstore.iceberg.documents import CommitTable, CreateTable
-from objstore.iceberg.errors import BadRequest, CommitFailed
+from objstore.iceberg.documents import CommitTable, CreateTable, CreateView, parse
+from objstore.iceberg.errors import BadRequest, CommitFailed, IllegalArgument
 from objstore.iceberg.metadata import commits
 from objstore.iceberg.metadata.stored import served
 
@@ -174,3 +174,96 @@ def test_the_work_of_a_commit_is_linear():
         return len(calls)
 
     assert steps(200) < 4.2 * steps(50)
+
+
+def test_a_commit_needs_no_lists_and_a_creation_no_other_requirement():
+    data = json.dumps(created()).encode()
+    request = parse(b'{"requirements": null}', CommitTable)
+    assert commits.apply_commit(request, data, "", NOW, is_view=False) is None
+    mixed = [{"type": "assert-create"}, {"type": "assert-default-spec-id", "default-spec-id": 0}]
+    with pytest.raises(BadRequest, match="no other requirement"):
+        commits.is_creation(CommitTable([], mixed))
+
+
+def test_a_creation_takes_numbers_and_booleans_as_properties():
+    properties = {"format-version": 1, "a": True, "write.metadata.previous-versions-max": "many"}
+    body = json.dumps({"name": "t", "schema": created()["schemas"][0], "properties": properties})
+    table = json.loads(commits.create_table(parse(body.encode(), CreateTable), "", NOW).document)
+    assert (table["format-version"], table["properties"]["a"]) == (1, "true")
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [
+        (update("set-properties", updates={"write.metadata.compression-codec": "zip"}), "gzip"),
+        (update("add-spec", spec={"spec-id": "1", "fields": []}), "spec-id"),
+        (
+            append(
+                1, more={"manifest-list": None, "manifests": [], "first-row-id": 0, "added-rows": 0}
+            )[0],
+            "manifest-list",
+        ),
+        (
+            evolve(column(2, {"type": "struct", "fields": [column(3, "int")]}, name="n" * 1022))[0],
+            "1,024",
+        ),
+    ],
+)
+def test_an_invalid_update_is_rejected(change, problem):
+    with pytest.raises(BadRequest, match=problem):
+        committed(created(version=3), change)
+
+
+@pytest.mark.parametrize(
+    ("kind", "first", "same", "other"),
+    [
+        ("binary", "0aff", "0AFF", "0aff00"),
+        (
+            "timestamptz",
+            "2024-01-01T10:00:00.000Z",
+            "2024-01-01T10:00:00+00:00",
+            "2024-01-01T10:00:00.1Z",
+        ),
+        ("string", "a", "a", "A"),
+    ],
+)
+def test_the_spelling_of_a_default_makes_no_new_schema(kind, first, same, other):
+    fields = [column(1, kind, **{"write-default": one}) for one in (first, same, other)]
+    table = committed(created(fields[0]), *evolve(fields[1]), *evolve(fields[2]))
+    assert [one["fields"] for one in table["schemas"]] == [[fields[0]], [fields[2]]]
+
+
+def test_an_unknown_field_does_not_move_a_branch():
+    added, ref = append(1)
+    assert len(committed(created(), added, ref | {"vendor": 1}, ref)["snapshot-log"]) == 1
+
+
+def test_a_repeated_dialect_has_the_error_type_that_java_expects():
+    query = {"type": "sql", "sql": "SELECT 1", "dialect": "spark"}
+    version = {"version-id": 1, "schema-id": 0, "timestamp-ms": NOW, "summary": {}}
+    version |= {"default-namespace": [], "representations": [query, query]}
+    with pytest.raises(IllegalArgument, match="multiple queries"):
+        commits.create_view(CreateView("v", created()["schemas"][0], version), "", NOW)
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        {"fields": []},
+        {"type": "struct", "fields": [column(1, {"fields": []})]},
+        {"type": "struct", "fields": [column(1, "int", **{"write-default": None})]},
+        {"type": "struct", "fields": [column(1, "double", **{"write-default": 1})]},
+    ],
+)
+def test_a_registered_file_gets_no_repairs_so_it_must_need_none(schema):
+    table = committed(created(column(9, "date")), update("add-schema", schema=schema))
+    assert commits.registered(json.dumps(table).encode(), is_view=False)
+    table["schemas"][1] = schema | {"schema-id": 1}
+    with pytest.raises(BadRequest):
+        commits.registered(json.dumps(table).encode(), is_view=False)
+
+
+def test_a_file_that_is_not_utf_8_is_a_bad_request():
+    data = json.dumps(created() | {"vendor": "?"}).encode().replace(b"?", b"\xff")
+    with pytest.raises(BadRequest):
+        commits.apply_commit(CommitTable(), served(data, ""), "", NOW, is_view=False)
