@@ -6,6 +6,7 @@ import json
 import random
 import threading
 from contextlib import contextmanager, suppress
+from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -110,6 +111,11 @@ def replace_row(s3, bucket, table, number):
         s3.delete_object(Bucket=bucket, Key=uri.removeprefix(f"s3://{bucket}/"))
 
 
+def disable(server, bucket):
+    with RawClient("127.0.0.1", server.port, server.access_key, server.secret_key) as client:
+        client.send(client.signed(RawCall("DELETE", f"/_/api/v1/warehouses/{bucket}")))
+
+
 def whole(bucket, **changes):
     return rule(bucket, ExistingObjectReplication=ON) | changes
 
@@ -179,8 +185,7 @@ def test_deletions_survive_an_overflow_of_the_log_while_they_wait(lake):
 def test_emptying_a_former_warehouse_spares_the_replica(lake):
     replicate(lake.one, lake.name, "peer", whole(lake.name))
     wait_for_catalog(lake.a, lake.name)
-    with RawClient("127.0.0.1", lake.a.port, lake.a.access_key, lake.a.secret_key) as client:
-        client.send(client.signed(RawCall("DELETE", f"/_/api/v1/warehouses/{lake.name}")))
+    disable(lake.a, lake.name)
     for listed in lake.one.list_objects_v2(Bucket=lake.name)["Contents"]:
         lake.one.delete_object(Bucket=lake.name, Key=listed["Key"])
     wait_until(lambda: "no longer a warehouse" in run_command(lake.a, "status", lake.name)[1])
@@ -287,6 +292,13 @@ def test_two_sites_take_turns_and_never_overwrite_a_commit(lake):
         for server in (lake.a, lake.b):
             wait_for_obstacle(server, lake.name, "changes that the source lacks")
         assert (rows(lake.catalog), rows(other)) == ({"t": [8]}, {"t": [0, 1, 2, 3, 4, 9]})
+        lake.one.delete_bucket_replication(Bucket=lake.name)
+        disable(lake.a, lake.name)
+        for key, version_id, *_ in chain(*history(lake.one, lake.name).values()):
+            lake.one.delete_object(Bucket=lake.name, Key=key, VersionId=version_id)
+        run_command(lake.b, "resync", lake.name)
+        wait_for_catalog(lake.b, lake.name)
+        assert rows_at(lake.a, lake.name) == rows(other)
 
 
 @slow
