@@ -48,7 +48,8 @@ class Trino:
         )
 
     def _execute(self, statement: str) -> list[list[Any]]:
-        rows, url, body = [], f"{self.url}/v1/statement", statement.encode()
+        rows, url = [], f"{self.url}/v1/statement"
+        body: bytes | None = statement.encode()
         headers = {"X-Trino-User": "test", "X-Trino-Catalog": "lake", "X-Trino-Schema": "shop"}
         while url:
             with build_opener(ProxyHandler({})).open(
@@ -93,7 +94,7 @@ def running_trino(folder: Path) -> Iterator[Trino]:
     }
     (folder / "config").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     command = [
-        CLIENTS_CACHE / "jdk/bin/java",
+        f"{CLIENTS_CACHE}/jdk/bin/java",
         *_JVM_OPTIONS,
         f"-Duser.home={folder}",
         "-Dconfig=config",
