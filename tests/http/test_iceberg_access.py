@@ -307,7 +307,9 @@ def test_a_namespace_has_the_permissions_of_its_folder(run):
         await client.commit("team.t", appending(1))
         assert (await client.ok("GET", "namespaces"))["namespaces"] == [["team"]]
         shown = await web.as_user(*keys).ask("GET", "/_/api/v1/warehouses/box")
-        assert json.loads(shown.body)["namespaces"] == [{"levels": ["team"], "tables": ["t"]}]
+        assert json.loads(shown.body)["namespaces"] == [
+            {"levels": ["team"], "tables": ["t"], "views": []}
+        ]
         new, own = {"name": "u", "schema": SCHEMA}, table_path("team.t")
         ours, theirs = ({"namespace": [name], "name": "t"} for name in ("team", "db"))
         register = {"name": "u", "metadata-location": secret["metadata-location"]}
