@@ -157,6 +157,7 @@ class TableBuilder(Builder):
     def add_snapshot(self, snapshot: Json) -> bool:
         table, snapshot_id = self.document, snapshot["snapshot-id"]
         require(self.schemas.by_id, "Attempting to add a snapshot before a schema is added")
+        require(snapshot_id != -1, "The snapshot ID -1 is reserved for a table without snapshots.")
         require(snapshot_id not in self.snapshots, f"Snapshot already exists for id: {snapshot_id}")
         number, last = snapshot.get("sequence-number", 0), table["last-sequence-number"]
         require(self.version > 1 or number == 0, f"Sequence number must be 0 in v1: {number}")

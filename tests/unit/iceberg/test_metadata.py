@@ -196,6 +196,7 @@ def test_a_creation_takes_numbers_and_booleans_as_properties():
     ("change", "problem"),
     [
         (update("set-properties", updates={"write.metadata.compression-codec": "zip"}), "gzip"),
+        (append(-1)[0], "reserved"),
         (update("add-spec", spec={"spec-id": "1", "fields": []}), "spec-id"),
         (
             append(
