@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -178,6 +178,9 @@ fuzz: .venv-fuzz/.objstore-stamp ## Fuzz the parsers of untrusted input (SECONDS
 
 conformance: setup .venv-s3tests/.objstore-stamp ## Run the public s3-tests suite (S3_TESTS=DIR)
 	$(BIN)/python -m tests.conformance.run_s3_tests $(S3_TESTS) $(ARGS)
+
+conformance-iceberg: setup ## Run Iceberg's REST compatibility kit without network access (SUITES=DIR, ARGS=--update)
+	$(BIN)/python -m tests.conformance.run_iceberg_kit "$(or $(SUITES),$(error set SUITES to a directory outside the repository))" $(ARGS)
 
 conformance-keycloak: setup .venv-s3tests/.objstore-stamp ## Run the s3-tests that need a local Keycloak (S3_TESTS=DIR)
 	$(BIN)/python -m tests.conformance.run_keycloak_tests $(S3_TESTS)

@@ -7,8 +7,9 @@ import sys
 
 import pytest
 
+from tests.conformance import run_iceberg_kit
 from tests.conformance.page import PAGE, render
-from tests.conformance.results import FAILED, HERE, PASSED, SKIPPED, Reason
+from tests.conformance.results import FAILED, HERE, PASSED, SKIPPED, Reason, read_list
 from tests.conformance.sdks.record import Record
 from tests.conformance.sdks.suite import all_suites
 
@@ -23,6 +24,12 @@ def test_every_gap_has_a_reason_and_no_reason_is_obsolete(name) -> None:
     assert record.problems(record.ours) == {}
     others = [test for test, result in record.ours.items() if result != PASSED]
     assert [reason.text for reason in record.reasons if not any(map(reason.fits, others))] == []
+
+
+def test_every_failure_in_the_iceberg_kit_has_a_reason() -> None:
+    recorded = read_list(run_iceberg_kit.RESULTS)
+    assert PASSED in recorded.values()
+    assert run_iceberg_kit.unexplained(recorded) == []
 
 
 @pytest.mark.parametrize(
