@@ -38,12 +38,14 @@ import org.apache.iceberg.view.ViewOperations;
 /**
  * Iceberg's own REST handlers for the table or view `db.t`, with one JSON line for each request and response.
  *
- * <p>A request has a `call` (create, commit, load or drop), a `kind` (tables or views) and a `body`. With `dry`, nothing is stored.
- * `load` parses the metadata in the body. A response has a `status`, and an `error` or the `metadata` as Java writes it.
+ * <p>A request has a `call` (create, commit, load, register or drop), a `kind` (tables or views) and a `body`. With `dry`, nothing is stored.
+ * `load` parses the metadata in the body, and `register` makes it current. A response
+ * has a `status`, and an `error` or the `metadata` as Java writes it.
  */
 public class ReferenceCatalog extends InMemoryCatalog {
   static final Namespace DB = Namespace.of("db");
   static final TableIdentifier NAME = TableIdentifier.of(DB, "t");
+  static final InMemoryFileIO IO = new InMemoryFileIO(); // all instances share their files
   static final ObjectMapper JSON = new ObjectMapper()
       .setVisibility(PropertyAccessor.FIELD, JsonAutoDetect.Visibility.ANY)
       .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
@@ -93,6 +95,14 @@ public class ReferenceCatalog extends InMemoryCatalog {
     switch (call) {
       case "load":
         return isView ? written(ViewMetadataParser.fromJson(body)) : written(TableMetadataParser.fromJson(body));
+      case "register":
+        call("drop", isView, null);
+        if (isView) {
+          newViewOps(NAME).commit(null, ViewMetadataParser.fromJson(body));
+        } else {
+          newTableOps(NAME).commit(null, TableMetadataParser.fromJson(body));
+        }
+        return call("load", isView, body);
       case "commit":
         UpdateTableRequest commit = JSON.treeToValue(body, UpdateTableRequest.class);
         return written(isView
@@ -106,12 +116,14 @@ public class ReferenceCatalog extends InMemoryCatalog {
         return loadable((create.stageCreate()
             ? CatalogHandlers.stageTableCreate(this, DB, create)
             : CatalogHandlers.createTable(this, DB, create)).tableMetadata());
-      default:
+      case "drop":
         dropView(NAME);
         dropTable(NAME, false);
-        files.forEach(new InMemoryFileIO()::deleteFile);
+        files.stream().filter(IO::fileExists).forEach(IO::deleteFile);
         files.clear();
         return "null";
+      default:
+        throw new AssertionError(call);
     }
   }
 
