@@ -311,6 +311,7 @@ class ClientShell:
         ours = {
             "PATH": ":".join(str(folder) for folder in (*CLIENTS_FOLDERS, kept.get("PATH", ""))),
             "HOME": str(self.folder),
+            "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ENDPOINT_URL": self.server.endpoint_url,
             "AWS_ACCESS_KEY_ID": self.server.access_key,
             "AWS_SECRET_ACCESS_KEY": self.server.secret_key,

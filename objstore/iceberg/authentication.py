@@ -99,7 +99,7 @@ class Authentication:
             access_key, _, secret = _decoded(basic).partition(":")
         grant = form.get("grant_type")
         if grant != "client_credentials" and not (grant == _EXCHANGE and secret):
-            raise UnsupportedGrant("Use the grant type client_credentials.")
+            raise UnsupportedGrant("Send grant_type=client_credentials and the keys in the body.")
         audit.note_access_key(access_key)
         session_token = self._verify_secret(access_key, secret)
         caller, now = self._caller(access_key, session_token), self._clock.now()

@@ -155,7 +155,11 @@ class Handlers:
         await self._tables.rename(request.files, *names)
 
     async def load_credentials(self, request: Request) -> Json:
-        table = await self._tables.find(request.files, request.target.table)
+        files, name, query = request.files, request.target.table, request.query
+        if uri := query.get("location"):
+            table = await self._tables.locate(files, name, uri, is_staged="staged" in query)
+        else:
+            table = await self._tables.find(files, name)
         return _credentials(request, table, self._vend(request, table))
 
     async def report_metrics(self, request: Request) -> None:
@@ -171,10 +175,11 @@ class Handlers:
         if name.is_view or not request.wants_credentials:
             return response
         config = self._vend(request, loaded.table)
-        if not is_staged:
-            namespace, table = quote(SEPARATOR.join(name.namespace), ""), quote(name.name, "")
-            path = f"v1/{request.files.bucket.name}/namespaces/{namespace}/tables/{table}"
-            config["client.refresh-credentials-endpoint"] = f"{path}/credentials"
+        namespace, table = quote(SEPARATOR.join(name.namespace), ""), quote(name.name, "")
+        path = f"v1/{request.files.bucket.name}/namespaces/{namespace}/tables/{table}/credentials"
+        # A writer needs the same files after a rename, and before its staged table exists.
+        query = f"location={quote(request.files.uri(loaded.table.locations[0]), '')}"
+        config["client.refresh-credentials-endpoint"] = f"{path}?{query}{'&staged=1' * is_staged}"
         return response | {"config": config} | _credentials(request, loaded.table, config)
 
     def _vend(self, request: Request, table: Table) -> dict[str, str]:

@@ -48,9 +48,14 @@ class Namespaces:
 
     async def properties(self, files: BucketFiles, namespace: Namespace) -> dict[str, str]:
         await files.require("ListObjectsV2", folder_of(namespace))
-        stored = (await self._store.read(files)).namespace(namespace).properties
-        # Trino stages a new table only if it can derive a location from this property.
-        return {"location": files.uri(folder_of(namespace)[:-1])} | stored
+        state = await self._store.read(files)
+        found = dict(state.namespace(namespace).properties)
+        # Trino derives the location of a new table from this property. ClickHouse 26.7 sets it to that of its first table.
+        if "location" not in found or state.holder_of(
+            found["location"].removeprefix(files.uri(""))
+        ):
+            found["location"] = files.uri(folder_of(namespace)[:-1])
+        return found
 
     async def tables(self, files: BucketFiles, namespace: Namespace, *, is_view: bool) -> list[str]:
         await files.require("ListObjectsV2", folder_of(namespace))

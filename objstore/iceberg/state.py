@@ -180,12 +180,21 @@ class CatalogState(Struct, frozen=True):
     def _with(self, levels: Namespace, entry: NamespaceEntry) -> CatalogState:
         return replace(self, namespaces=self.namespaces | {SEPARATOR.join(levels): entry})
 
+    def holder_of(self, key: str) -> Table | None:
+        """Return the table or view in whose locations a key lies."""
+        pointers = self._pointers()
+        return next((t for t in pointers if any(is_within(key, one) for one in t.locations)), None)
+
+    def _pointers(self) -> Iterator[Table]:
+        for entry in self.namespaces.values():
+            yield from entry.tables.values()
+            yield from entry.views.values()
+
     def _locations(self, other_than: Table | None = None) -> Iterator[str]:
         yield from self.purging
-        for entry in self.namespaces.values():
-            for table in (*entry.tables.values(), *entry.views.values()):
-                if table is not other_than:
-                    yield from table.locations
+        for table in self._pointers():
+            if table is not other_than:
+                yield from table.locations
 
     def _require_free(self, location: str, owner: Table | None) -> None:
         """Otherwise the credentials or the purge of one table would reach the files of another."""

@@ -82,6 +82,19 @@ class Tables:
         await files.require("GetObject", table.metadata)
         return table
 
+    async def locate(
+        self, files: BucketFiles, name: TableName, uri: str, *, is_staged: bool
+    ) -> Table:
+        """Return the pointer of the table with a location, whatever its name is now."""
+        location = location_of(files.bucket.name, uri)
+        if (table := (await self._store.read(files)).holder_of(location)) is not None:
+            await files.require("GetObject", table.metadata)
+            return table
+        await files.require("PutObject" if is_staged else "GetObject", f"{location}/")
+        if not is_staged:
+            raise NoSuchTable(f"Table does not exist: {name}")
+        return Table("", (location,))
+
     async def load(self, files: BucketFiles, name: TableName) -> LoadedTable:
         state = await self._store.read(files)
         while True:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
+from urllib.parse import parse_qsl, urlsplit
+
 import pytest
 
-from tests.http.test_iceberg_catalog import BAD, TABLES, T, play
+from tests.http.test_iceberg_catalog import BAD, TABLES, T, named, play
 from tests.http.test_iceberg_views import VIEWS, V, view
 from tests.kit.clients.iceberg import SCHEMA, appending, s3_with, updating, vended_keys
 
@@ -25,6 +28,44 @@ def test_a_table_is_staged_in_an_empty_folder_with_its_unescaped_name(play, name
         assert b"<KeyCount>0</KeyCount>" in listed.body
         assert (await s3_with(client.web, keys, "PUT", f"{location}/data/f")).status == 200
         assert (await s3_with(client.web, keys, "PUT", f"{location}2/data/f")).status == 403
+
+    play(story)
+
+
+def test_a_namespace_never_reports_a_location_within_a_table(play):
+    async def story(client, _):
+        async def reported():
+            return (await client.ok("GET", "namespaces/db"))["properties"]["location"]
+
+        await client.ok(
+            "POST", "namespaces/db/properties", {"updates": {"location": "s3://box/x/"}}
+        )
+        assert await reported() == "s3://box/x/"
+        await client.create("db.t", location="s3://box/x")
+        assert await reported() == "s3://box/db"
+
+    play(story)
+
+
+def test_refreshed_credentials_stay_with_their_table(play):
+    async def story(client, _):
+        def refresh(loaded):
+            url = urlsplit(loaded["config"]["client.refresh-credentials-endpoint"])
+            return client.send("GET", url.path.removeprefix("v1"), **dict(parse_qsl(url.query)))
+
+        first = await client.create("db.t")
+        await client.ok(
+            "POST", "tables/rename", {"source": named("t"), "destination": named("old")}
+        )
+        staged = await client.create("db.t", **{"stage-create": True})
+        second = await client.create("db.t")
+        files = [f"{one['metadata']['location']}/f" for one in (first, staged, second)]
+        for loaded, own in zip((first, staged, second), files, strict=True):
+            keys = vended_keys(json.loads((await refresh(loaded)).body))
+            statuses = [(await s3_with(client.web, keys, "PUT", file)).status for file in files]
+            assert statuses == [200 if file == own else 403 for file in files]
+        await client.ok("DELETE", f"{TABLES}/old")
+        assert (await refresh(first)).status == 404
 
     play(story)
 
