@@ -20,6 +20,7 @@ import structlog
 
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
 from objstore.model.charges import charge_of
@@ -36,9 +37,10 @@ from objstore.model.errors import (
     PreconditionFailed,
     Unavailable,
 )
+from objstore.model.features import TABLE_ROLLBACKS
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY, is_warehouse
 from objstore.observability.metrics import Gauge
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.errors import error_code
@@ -212,8 +214,10 @@ class RestoreJob(Job):
         await checkpoint()
         permissions = self._permissions(run, bucket)
         scan = _scan(parts.catalog, run, bucket)
+        last = await self._last_key(run, bucket)
         while True:
             page, is_last = await scan.page(plan.position)
+            page = [history for history in page if history.key != last]
             await self._require_coverage(run, bucket)
             restorer = await self._restorer(run, bucket, permissions, checkpoint)
             for batch in _batches(run, plan, page):
@@ -221,11 +225,22 @@ class RestoreJob(Job):
                 if batch[-1] is not page[-1] and parts.clock.monotonic_s() > deadline_s:
                     return
                 await checkpoint()
+            if is_last and last:
+                position, (page, _) = plan.position, await scan.page(last[:-1])
+                await self._require_coverage(run, bucket)
+                await self._process(restorer, plan, [one for one in page if one.key == last])
+                plan.position = position
             if is_last:
                 await self._end_pass(run, plan, bucket)
                 return  # The next pass relies on this one, so its result is saved first.
             if parts.clock.monotonic_s() > deadline_s:
                 return
+
+    async def _last_key(self, run: RestoreRun, bucket: BucketRecord) -> bytes:
+        """The catalog object of a warehouse follows its files, unless an older release could take over and miss it."""
+        is_last = is_warehouse(bucket) and not run.prefix
+        is_last = is_last and await FeatureGate(self.parts.control).is_supported(TABLE_ROLLBACKS)
+        return ICEBERG_CATALOG_KEY if is_last else b""
 
     async def _end_pass(self, run: RestoreRun, plan: Plan, bucket: BucketRecord) -> None:
         if run.snapshot and plan.has_failed_copy:  # The parts of a deleted snapshot look damaged.

@@ -168,6 +168,22 @@ def test_a_restore_takes_the_catalog_and_the_files_back_together(play, mark):
     play(story)
 
 
+def test_a_restore_moves_the_pointers_only_after_all_files(play, mark):
+    async def story(client, s3):
+        then = await mark(s3)
+        s3.mark()
+        await client.ok("DELETE", table_path("db.t"), purgeRequested="true")
+        denial = statement("s3:PutObject", "arn:aws:s3:::box/db/*", "Deny")
+        limited = await s3.user("una", statement("s3:*"), denial)
+        assert counts(await limited.restore(**then)) == {"failed": 2}
+        assert await client.tables() == []
+        changes = (await s3.restore(**then))["changes"]
+        assert [change["key"] == CATALOG_KEY for change in changes] == [False, True]
+        assert await client.snapshot_ids("db.t") == []
+
+    play(story)
+
+
 def test_a_restore_deletes_nothing_if_a_commit_overtakes_it(play, mark, monkeypatch):
     async def story(client, s3):
         then = await mark(s3)

@@ -14,6 +14,7 @@ from objstore.model.charges import SourceAddress
 from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.model.restore_window import RETIRED
+from objstore.model.warehouse import is_reserved
 from objstore.service.pitr.attributes import is_copy_of
 from objstore.service.pitr.history import KeyHistory, Listed
 from objstore.service.pitr.losses import LossCheck, key_failure
@@ -26,6 +27,9 @@ from objstore.service.snapshots.registry import view_of
 __all__ = ["KeyChange", "KeyRestorer", "is_overwritten", "is_untouched", "needs_deletion"]
 
 _WITHHELD: Final = "The key was not deleted, because other keys could not be restored and it may hold their content."
+_CATALOG_KEPT: Final = (
+    "The tables stay at their present commits, because other keys could not be restored."
+)
 
 
 class KeyChange(NamedTuple):
@@ -105,9 +109,12 @@ class KeyRestorer:
         run, change = self.run, await self.check(history)
         if change is None or change.to is None:
             return change
-        if change.source is None:
-            if run.plan is not None and run.plan.has_failed_copy and not run.deletes_after_failures:
+        if run.plan is not None and run.plan.has_failed_copy and not run.deletes_after_failures:
+            if is_reserved(self.bucket, history.key):
+                raise key_failure("DeletionWithheld", _CATALOG_KEPT)
+            if change.source is None:
                 raise key_failure("DeletionWithheld", _WITHHELD)
+        if change.source is None:
             if not run.is_dry_run:
                 await self.writer.delete(change.to)
         elif run.is_dry_run:
