@@ -154,8 +154,9 @@ class KeyQueues:
         """The destination responds, but a request has failed. Fail its object unless the error may concern all objects."""
         queue.attempts += 1
         if len(sent) == 1 and (item := sent[0].item) is not None:
+            is_lasting = queue.attempts >= _ATTEMPTS_MAX or not error.retryable
             is_alone = queue.attempts >= _ATTEMPTS_MAX and self._sender.successes > queue.successes
-            if is_alone or sent[0].is_retry or not is_outage(error):
+            if is_alone or sent[0].is_retry or (is_lasting and not is_outage(error)):
                 item.finish(error)
                 await self._sender.record(sent)
 

@@ -34,6 +34,9 @@ def is_outage(error: OutboundError) -> bool:
 class Writer(ABC):
     """Sends items to one destination bucket."""
 
+    repeats = 0
+    """How often a transfer starts again at once after a transient error. A plain S3 store could keep each attempt."""
+
     def __init__(self, uploader: Uploader, slots: asyncio.Semaphore) -> None:
         """`slots` limits the small transfers of all partitions to one target, and thereby their memory."""
         self._uploader = uploader
@@ -61,7 +64,7 @@ class Writer(ABC):
             try:
                 while not has_failed and (of_key := next(left, None)):
                     for item in of_key:
-                        await self._try(item, send)
+                        await self._try(item, send, self.repeats)
             except Exception:
                 has_failed = True
                 raise
@@ -71,7 +74,7 @@ class Writer(ABC):
             (work() for _ in range(min(len(by_key), _KEYS_AT_ONCE))), cancel_on_error=False
         )
 
-    async def _try(self, item: Item, send: Callable[[Item], Awaitable[None]]) -> None:
+    async def _try(self, item: Item, send: Callable[[Item], Awaitable[None]], repeats: int) -> None:
         try:
             async with self._slots if is_small(item.version) else nullcontext():
                 await send(item)
@@ -80,7 +83,10 @@ class Writer(ABC):
                 raise
             # A server that rejects a large body may just close the connection.
             await self.probe()
-            item.finish(error)
+            if repeats and error.retryable:
+                await self._try(item, send, repeats - 1)
+            else:
+                item.finish(error)
         except (NotLeader, SlowDown):
             raise
         except ObjstoreError as error:

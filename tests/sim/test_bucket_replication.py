@@ -285,6 +285,18 @@ async def test_an_object_that_breaks_its_request_fails_alone(status, size):
         await settle((one, two))
 
 
+@pytest.mark.parametrize("size", [0, BYTES_PER_S])
+@in_virtual_time
+async def test_a_brief_server_error_fails_no_object(size):
+    async with two_sites() as (one, two):
+        one.link.rejected = {b"a": 500}
+        name = one.put(b"a", size)
+        await asyncio.sleep(1.5)
+        assert one.status(name) == "PENDING"
+        one.link.rejected = {}
+        await settle((one, two))
+
+
 @in_virtual_time
 async def test_a_stale_lock_does_not_restore_a_version():
     async with two_sites() as (one, two):
