@@ -154,11 +154,7 @@ class BucketReplicationApi:
             return ReplicationReport([])
         statuses = await consumer_statuses(self._catalog, bucket)
         logs = [page.state.cursors for page in await log_ends(self._catalog, bucket)]
-        found, current = [], None
-        if is_warehouse(bucket):
-            current = (
-                await self._catalog.find(bucket, ICEBERG_CATALOG_KEY, with_data=False)
-            ).version
+        found = []
         for destination in replication.destinations:
             name = consumer_name(destination)
             if (status := statuses.get(name)) is None:
@@ -168,6 +164,10 @@ class BucketReplicationApi:
             target, _, remote = destination.partition("/")
             saved = await self._targets.find(target)
             host = (saved and urlsplit(saved.url).hostname) or ""
+            current = None
+            if is_warehouse(bucket) or any(part.checked for part in parts):
+                head = await self._catalog.find(bucket, ICEBERG_CATALOG_KEY, with_data=False)
+                current = head.version
             catalog, cause = _catalog_state(replication.due_catalog(destination, current), parts)
             found.append(
                 DestinationStatus(

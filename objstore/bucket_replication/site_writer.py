@@ -16,7 +16,7 @@ from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
 from objstore.model.objects import InlineBody, ObjectVersion
-from objstore.model.warehouse import REPLICA_OF, stamp_of
+from objstore.model.warehouse import FOLLOWS, REPLICA_OF, stamp_of
 from objstore.outbound.errors import OutboundError
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import (
@@ -34,6 +34,8 @@ _ENDED: Final = Retention(RetentionMode.GOVERNANCE, Instant(0))
 
 class SiteWriter(Writer):
     """Sends versions with their IDs, dates and stamps."""
+
+    repeats = 3
 
     async def probe(self) -> None:
         await self._client.merge_versions(self._remote, ())
@@ -56,10 +58,10 @@ class SiteWriter(Writer):
         await self._send_small(group)
         await self._each([item for item in left if not item.is_done], self._send_large)
 
-    async def send_catalog(self, item: Item) -> None:
+    async def send_catalog(self, item: Item, follows: str) -> None:
         """Send the catalog object of a warehouse. It gets the destination's default retention."""
         stamp = stamp_of(self._uploader.bucket, item.version)
-        user = tuple((dict(item.version.user) | {REPLICA_OF: stamp}).items())
+        user = tuple((dict(item.version.user) | {REPLICA_OF: stamp, FOLLOWS: follows}).items())
         item.version = replace(item.version, user=user, lock=None, tags=())
         kind = EntryKind.FIRST_CATALOG if item.may_create else EntryKind.CATALOG
         try:

@@ -9,6 +9,7 @@ cursor, and are read a second time. So they need no memory, and never delay the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,11 +24,18 @@ from objstore.bucket_replication.sender import Sender, Work
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Item
 from objstore.metadata.partitioning import partition_of
-from objstore.model.bucket_replication import Progress, Scan, consumer_name, progress_of
+from objstore.model.bucket_replication import (
+    Progress,
+    Scan,
+    bare_version,
+    consumer_name,
+    progress_of,
+)
 from objstore.model.changes import FROM_END, Cause, Change, LogPage
 from objstore.model.errors import Corrupt
+from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY, base_of, is_warehouse
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY, base_of, is_warehouse, stamp_of
 from objstore.outbound.errors import OutboundError
 from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
@@ -38,9 +46,9 @@ __all__ = ["WarehouseOrder"]
 _POLL_S: Final = 0.5
 _IDLE_POLL_S: Final = 5.0
 _RETRY_MS: Final = 3000
-_DISABLED: Final = (
-    "the bucket is no longer a warehouse, so its deletions could destroy the destination's tables; "
-    "make it a warehouse again, or remove the rules"
+_SPARED: Final = (
+    "the bucket is no longer a warehouse or has no catalog, so its deletions could destroy the destination's tables; "
+    "run `objstore-node warehouse disable` at the destination too, or remove the rules"
 )
 
 
@@ -84,9 +92,11 @@ class WarehouseOrder:
         """Begin a round. Check the existing files if the rules have changed, or the catalog builds on a new replica."""
         sender, progress, bucket = self._sender, self._progress, self._sender.bucket
         self._due, self._obstacle = None, ""
-        if not is_warehouse(bucket):
+        if not (is_warehouse(bucket) or progress.checked):
             return
         current = await self._current()
+        if current is not None and current.is_delete_marker:
+            progress.catalog_date = 0
         self._due = sender.replication.due_catalog(sender.destination, current)
         self._obstacle = await self._find_obstacle()
         if self._obstacle or (progress.checked and self._due is None):
@@ -165,23 +175,41 @@ class WarehouseOrder:
         sender, progress = self._sender, self._progress
         if self.held is None and (progress.scan or not progress.held_scan):
             return
-        if not is_warehouse(sender.bucket):
-            self.error = _DISABLED
-            return
-        if self._barrier is None:
-            due = sender.replication.due_catalog(sender.destination, await self._current())
-            self._barrier = (
-                progress.read_through,
-                due.last_modified if due else 0,
-                not progress.scan,
-            )
+        if self._barrier is None or self._due is None:
+            date = self._due.last_modified if self._due else 0
+            self._barrier = progress.read_through, date, not progress.scan
         position, date, is_after_scans = self._barrier
         (home,) = await self._catalog.changes(sender.bucket, {self._home: FROM_END}, 0)
-        if self._progress_in(home).catalog_date >= date:
+        sent = self._progress_in(home).catalog_date
+        if sent >= date and not await self._spares_tables(has_sent=bool(sent)):
             progress.released, self._barrier = position, None
             if progress.held_scan and is_after_scans:
                 self._start_scan(Scan(progress.held_scan) | Scan.DELETIONS)
                 progress.held_scan = 0
+
+    async def _spares_tables(self, *, has_sent: bool) -> bool:
+        """Return whether the destination is a warehouse whose catalog this bucket no longer maintains.
+
+        Only a warehouse rejects changes of the catalog object. Another bucket takes its delete marker before the others.
+        """
+        sender, current = self._sender, await self._current()
+        is_gone = current.is_delete_marker if current else has_sent
+        if is_warehouse(sender.bucket) and not is_gone:
+            return False
+        if not 0 < self._retry_at - (now := sender.parts.clock.now()) <= _RETRY_MS:
+            rule = sender.replication.by_destination[sender.destination][0]
+            item = Item(bare_version(ICEBERG_CATALOG_KEY, sender.parts.ids.version()), rule)
+            item.may_create = False
+            if current and current.is_delete_marker and rule.covers(current):
+                item = Item(current, rule)
+            writer = await sender.parts.destinations.writer(sender.bucket, sender.destination)
+            if isinstance(writer, SiteWriter):
+                await writer.send([item])
+            if not item.error:
+                return False
+            self.error = _SPARED if "Iceberg warehouse" in item.error else item.error
+            self._retry_at = now + _RETRY_MS
+        return True
 
     # --- the catalog object
 
@@ -232,7 +260,11 @@ class WarehouseOrder:
             )
             if catalog is None or self._check_of(catalog) != progress.checked:
                 return None
-            self._cut = _Cut(catalog, [end for end, _ in await self._partitions()], vanished)
+            if self._cut is None or self._cut.catalog.version_id != catalog.version_id:
+                self._cut = _Cut(catalog, [end for end, _ in await self._partitions()], vanished)
+            self._cut.vanished = (
+                vanished  # If it is still current, the source lacks those files too.
+            )
         cut = self._cut
         if unlisted or not all(
             part.has_sent(end) for (_, part), end in zip(parts, cut.ends, strict=True)
@@ -255,15 +287,26 @@ class WarehouseOrder:
         return progress_of(cursor.state if cursor else b"")
 
     async def _send(self, catalog: ObjectVersion) -> str:
-        sender, name = self._sender, self._sender.destination
+        sender, progress, name = self._sender, self._progress, self._sender.destination
         item = Item(catalog, sender.replication.by_destination[name][0])
-        item.may_create = not self._progress.catalog_date
+        item.may_create = not progress.catalog_date
         await withhold(sender.parts.grants, sender.bucket, sender.replication, name, [item])
         writer = await sender.parts.destinations.writer(sender.bucket, name)
         if not isinstance(writer, SiteWriter):
             return await self._find_obstacle()
+        stamp, own = stamp_of(sender.bucket, catalog), sender.bucket.bucket_id.hex()
         if not item.is_done:
-            await writer.send_catalog(item)
+            await writer.send_catalog(item, progress.catalog_stamp if stamp.startswith(own) else "")
+        if not item.error:
+            progress.catalog_stamp = stamp
+        elif (ahead := re.search(rf"{own}-\d+-(\w+)", item.error)) and ahead[
+            0
+        ] != progress.catalog_stamp:
+            # If this bucket has that version, only the acknowledgement was lost.
+            where = sender.bucket, ICEBERG_CATALOG_KEY, VersionId(ahead[1])
+            if (await self._catalog.find(*where, with_data=False)).version:
+                progress.catalog_stamp = ahead[0]
+                return await self._send(catalog)
         return item.error
 
 

@@ -225,6 +225,8 @@ class Progress(Struct, array_like=True):
     catalog_date: int = 0
     """The date of the last catalog version that the destination has acknowledged. Only the catalog's partition sets it."""
     catalog_error: str = ""
+    catalog_stamp: str = ""
+    """The catalog that the destination should have. With another one, a site may have been restored from a backup."""
 
     def has_sent(self, position: int) -> bool:
         """Return whether every write up to a position has been sent or has failed."""

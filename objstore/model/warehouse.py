@@ -11,6 +11,7 @@ from objstore.model.objects import BucketRecord, ObjectVersion
 
 __all__ = [
     "BASE",
+    "FOLLOWS",
     "ICEBERG_CATALOG_KEY",
     "REPLICA_OF",
     "SUBRESOURCE",
@@ -25,6 +26,7 @@ SUBRESOURCE: Final = "iceberg"
 ICEBERG_CATALOG_KEY: Final = ObjectKey(b".objstore/iceberg-catalog.json")
 """Holds the namespaces and table pointers of a warehouse."""
 REPLICA_OF: Final = "replica-of"
+FOLLOWS: Final = "follows"
 BASE: Final = "base"
 """The names of the catalog object's user metadata, which holds stamps."""
 
@@ -47,7 +49,8 @@ def is_reserved(bucket: BucketRecord, key: bytes) -> bool:
 
 def stamp_of(bucket: BucketRecord, catalog: ObjectVersion) -> str:
     """Return the identity of a catalog version on all sites. The stamps of one bucket sort by time."""
-    return _replica_stamp(catalog) or f"{bucket.bucket_id.hex()}-{catalog.last_modified:015d}"
+    own = f"{bucket.bucket_id.hex()}-{catalog.last_modified:015d}-{catalog.version_id}"
+    return _replica_stamp(catalog) or own
 
 
 def base_of(catalog: ObjectVersion) -> str:

@@ -5,11 +5,18 @@ It is a conditional write and not a merge: the later of two catalogs may lack co
 
 from __future__ import annotations
 
+from typing import Final
+
 from objstore.model.errors import BadRequestError
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, UserMetadata
-from objstore.model.warehouse import BASE, REPLICA_OF, stamp_of
+from objstore.model.warehouse import BASE, FOLLOWS, REPLICA_OF, stamp_of
 
 __all__ = ["replacement_conditions"]
+
+_CONFLICT: Final = (
+    "The destination's catalog has changes that the source lacks, so it is kept. Replicate from "
+    "the destination instead, or empty it and resync. See Failover in docs/iceberg.md."
+)
 
 
 def replacement_conditions(
@@ -20,19 +27,22 @@ def replacement_conditions(
     source, _, date = (stamp := fields.get(REPLICA_OF, "")).partition("-")
     if not (source and date):
         raise BadRequestError(f"A catalog entry needs x-amz-meta-{REPLICA_OF}.")
+    lost = BadRequestError(
+        "The destination has lost its catalog or its last commits, and may have lost files too. "
+        f"Run `objstore-node replication resync {bucket.name}` at the source."
+    )
     if current is None or current.is_delete_marker:
         if not may_create:
-            raise BadRequestError(
-                "The destination has lost its catalog, and may have lost files too. "
-                f"Run `objstore-node replication resync {bucket.name}` at the source."
-            )
+            raise lost
         return Conditions(if_none_match=True)
     ours = stamp_of(bucket, current)
     if ours == stamp:
         return None
-    if ours != fields.get(BASE) and not (ours.startswith(f"{source}-") and ours < stamp):
-        raise BadRequestError(
-            "The destination's catalog has changes that the source lacks, so it is kept. Replicate from "
-            "the destination instead, or empty it and resync. See Failover in docs/iceberg.md."
-        )
+    is_base, follows = ours == fields.get(BASE), fields.get(FOLLOWS) or ours
+    if not (is_base or (ours.startswith(f"{source}-") and ours < stamp)):
+        raise BadRequestError(_CONFLICT)
+    if ours != follows and not (is_base or (follows.startswith(f"{source}-") and ours < follows)):
+        raise BadRequestError(f"{_CONFLICT} It is {ours}")  # The source looks for that version.
+    if ours != follows and not may_create:
+        raise lost
     return Conditions(if_match=current.etag)

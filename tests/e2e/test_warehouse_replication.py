@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import random
+import shutil
+import subprocess
 import threading
 from contextlib import contextmanager, suppress
 from itertools import chain
@@ -20,7 +22,7 @@ from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
-from objstore.testing.warehouses import catalog_properties, open_catalog
+from objstore.testing.warehouses import catalog_properties, make_warehouse, open_catalog
 from tests.kit.clients.bucket_replication import (
     OFF,
     ON,
@@ -37,6 +39,7 @@ from tests.kit.clients.bucket_replication import (
     wait_for_delivery,
 )
 from tests.kit.clients.iceberg import CATALOG_KEY, SCHEMA
+from tests.kit.clients.importing import PROGRAM
 from tests.kit.machines.faulty_proxy import FaultyProxy
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, extract_release
@@ -181,15 +184,45 @@ def test_deletions_survive_an_overflow_of_the_log_while_they_wait(lake):
     assert rows_at(lake.b, lake.name) == {"u": [0]}
 
 
+def current_keys(s3, bucket):
+    return [listed["Key"] for listed in s3.list_objects_v2(Bucket=bucket).get("Contents", ())]
+
+
 @slow
-def test_emptying_a_former_warehouse_spares_the_replica(lake):
+@pytest.mark.parametrize("is_enabled_again", [False, True])
+def test_emptying_a_former_warehouse_spares_only_a_warehouse(lake, is_enabled_again):
     replicate(lake.one, lake.name, "peer", whole(lake.name))
     wait_for_catalog(lake.a, lake.name)
-    disable(lake.a, lake.name)
-    for listed in lake.one.list_objects_v2(Bucket=lake.name)["Contents"]:
-        lake.one.delete_object(Bucket=lake.name, Key=listed["Key"])
-    wait_until(lambda: "no longer a warehouse" in run_command(lake.a, "status", lake.name)[1])
-    assert rows_at(lake.b, lake.name) == {"t": [0]}
+    with open_catalog(lake.b, lake.name) as replica:
+        disable(lake.a, lake.name)
+        for key in reversed(current_keys(lake.one, lake.name)):
+            lake.one.delete_object(Bucket=lake.name, Key=key)
+        if is_enabled_again:
+            make_warehouse(lake.a, lake.name)
+        wait_until(lambda: "warehouse disable" in run_command(lake.a, "status", lake.name)[1])
+        assert rows(replica) == {"t": [0]}
+    disable(lake.b, lake.name)
+    wait_for_delivery(lake.a, lake.name)
+    assert current_keys(lake.two, lake.name) == []
+    make_warehouse(lake.a, lake.name)
+    new_table(lake.catalog, "db.u")
+    wait_for_catalog(lake.a, lake.name)
+    assert rows_at(lake.b, lake.name) == {"u": [0]}
+
+
+@slow
+def test_the_last_commit_of_a_former_warehouse_precedes_its_deletions(lake):
+    replicate(lake.one, lake.name, "peer", whole(lake.name))
+    wait_for_catalog(lake.a, lake.name)
+    with denying_data_files(lake.two, lake.name):
+        replace_row(lake.one, lake.name, lake.table, 1)
+        disable(lake.a, lake.name)
+        wait_until(
+            lambda: "objects that have failed" in run_command(lake.a, "status", lake.name)[1]
+        )
+    wait_for_catalog(lake.a, lake.name)
+    assert current_keys(lake.two, lake.name) == current_keys(lake.one, lake.name)
+    assert rows_at(lake.b, lake.name) == {"t": [1]}
 
 
 @slow
@@ -339,6 +372,44 @@ def test_a_replaced_destination_gets_no_catalog_without_its_files(lake):
 
 
 @slow
+@pytest.mark.parametrize("restored", ["a", "b"])
+def test_a_site_from_a_backup_breaks_no_table(tmp_path, restored):
+    def run(*words):
+        keys = {"OBJSTORE_ROOT_ACCESS_KEY": a.access_key, "OBJSTORE_ROOT_SECRET_KEY": a.secret_key}
+        subprocess.run([PROGRAM, *words], check=True, capture_output=True, env=keys)
+
+    with S3Server(syncs=False) as a, S3Server(syncs=False) as b:
+        site = a if restored == "a" else b
+        set_target(a, "peer", b)
+        name, (directory,) = new_bucket(a.client(), b.client()), site.directories
+        with open_catalog(a, name) as catalog:
+            table = new_table(catalog)
+            replicate(a.client(), name, "peer", whole(name))
+            wait_for_catalog(a, name)
+            run("backup", directory, "--to", tmp_path)
+            replace_row(a.client(), name, table, 1)
+            wait_for_catalog(a, name)
+        site.stop()
+        shutil.rmtree(directory)
+        run("restore", *tmp_path.glob("2*"), "--to", directory)
+        site.start()
+        with open_catalog(a, name) as catalog:
+            catalog.load_table("db.t").append(row(2))
+        run("resume", "replication", "--url", site.endpoint_url)
+        wait_for_obstacle(a, name, "the source lacks" if site is a else "replication resync")
+        assert rows_at(b, name) == {"t": [1] if site is a else [0]}
+        run_command(a, "resync", name)
+        wait_until(
+            lambda: not admin(a, f"buckets/{name}/replication")["destinations"][0]["is_scanning"]
+        )
+        if site is a:
+            wait_for_obstacle(a, name, "the source lacks")
+        else:
+            wait_for_catalog(a, name)
+        assert rows_at(b, name) == {"t": [1] if site is a else [1, 2]}
+
+
+@slow
 @pytest.mark.parametrize("algorithms", [("AES256", "aws:kms"), ("aws:kms", "AES256")])
 def test_encrypted_and_locked_warehouses(sites, algorithms):
     name = new_bucket(sites.one, sites.two, ObjectLockEnabledForBucket=True)
@@ -456,7 +527,7 @@ def test_a_killed_source_leaves_whole_tables(sites, tmp_path, nodes):
     chance = random.Random(nodes)
     with (
         MixedCluster(tmp_path, nodes=nodes) as cluster,
-        FaultyProxy(sites.b.endpoint_url, 40) as proxy,
+        FaultyProxy(sites.b.endpoint_url, 13) as proxy,
     ):
         cluster.start_all()
         source, s3 = node_of(cluster, 0), cluster.client(0)
