@@ -136,13 +136,14 @@ def test_a_snapshot_from_a_wrong_clock_is_rejected(seconds, problem):
     assert committed(table, *append(2, NOW + seconds * 900))["current-snapshot-id"] == 2
 
 
-def test_times_that_are_already_stored_out_of_order_are_repaired():
+@pytest.mark.parametrize(("entry", "skew_ms"), [(0, 600_000), (1, 600_000), (1, -600_000)])
+def test_times_that_are_already_stored_out_of_order_are_repaired(entry, skew_ms):
     table = committed(committed(created(), *append(1)), *append(2))
-    ahead = table["snapshot-log"][0]["timestamp-ms"] = NOW + 600_000
-    loaded = json.loads(served(json.dumps(table).encode(), ""))
+    table["snapshot-log"][entry]["timestamp-ms"] += skew_ms
+    loaded = json.loads(served(json.dumps(table).encode(), "", NOW))
     for repaired in (loaded, committed(loaded, *append(3))):
         times = {entry["timestamp-ms"] for entry in repaired["snapshot-log"]}
-        assert times == {ahead} == {repaired["last-updated-ms"]}
+        assert times == {NOW} == {repaired["last-updated-ms"]}
 
 
 def test_the_work_of_a_commit_is_linear():
@@ -267,4 +268,4 @@ def test_a_registered_file_gets_no_repairs_so_it_must_need_none(schema):
 def test_a_file_that_is_not_utf_8_is_a_bad_request():
     data = json.dumps(created() | {"vendor": "?"}).encode().replace(b"?", b"\xff")
     with pytest.raises(BadRequest):
-        commits.apply_commit(CommitTable(), served(data, ""), "", NOW, is_view=False)
+        commits.apply_commit(CommitTable(), served(data, "", NOW), "", NOW, is_view=False)
