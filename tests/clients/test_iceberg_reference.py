@@ -34,7 +34,7 @@ SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 DELIBERATE = {
     # Each reason has a pattern for our response, and one for Java's. First, what only we reject.
     "Locations are in the warehouse": ("400 The location", "200"),
-    "A table's UUID never changes": ("400 Cannot reassign uuid", "200"),
+    "A UUID is well-formed and never changes": ("400 (Cannot reassign|Invalid) uuid", "200"),
     "Only the released format versions exist": ("400 Table format version", "200"),
     "Readers would misunderstand the table": (
         "400 .*(field-id is repeated|ID -1 is reserved|must be 0 in v1)",

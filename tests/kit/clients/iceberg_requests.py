@@ -77,7 +77,7 @@ class Requests(Schemas):
         self.kind = "views" if seed % 5 == 0 else "tables"
         self.skews = self.pick([[0]] * 5 + [[0, -15_000, -120_000, 150_000, -(10**9), 10**9]])
 
-    def existing(self, listing: str, key: str) -> int:
+    def existing(self, listing: str, key: str) -> Any:
         return self.usually(
             self.pick([one[key] for one in self.table.get(listing, ())] or [77]), 77, -1
         )
@@ -109,7 +109,7 @@ class Requests(Schemas):
             self.usually(self.pick(PROPERTIES), *ODD_PROPERTIES) for _ in self.several(0, 3)
         )
 
-    def location(self) -> str:
+    def location(self) -> Any:
         return self.usually(f"{FOLDER}/{self.pick('ab')}", f"{FOLDER}/a/", "s3://elsewhere/t")
 
     def creation(self) -> Any:
@@ -223,7 +223,7 @@ class Requests(Schemas):
     def ref_name(self) -> str:
         return self.pick(["main", "main", "main", "audit", "v1"])
 
-    def head(self, name: str) -> int | None:
+    def head(self, name: str) -> Any:
         return self.table.get("refs", {}).get(name, {}).get("snapshot-id")
 
     def table_change(self) -> list[Any]:
@@ -257,7 +257,8 @@ class Requests(Schemas):
             self.clean_up,
             self.view_change,
         ]
-        return self.pick([*changes, lambda: [update("enable-row-lineage")]])()
+        change = self.pick([*changes, None])
+        return [update("enable-row-lineage")] if change is None else change()
 
     def append(self) -> list[Any]:
         table, branch = self.table, self.ref_name()
