@@ -191,6 +191,9 @@ def normalized(before: Any, metadata: Any, started_ms: int) -> Any:
     found["keeps-uuid"] = uuid_of(before) in {None, uuid_of(metadata)}
     found["location"] = re.sub(rf"{FOLDER}/t\b.*", "default", found["location"]).rstrip("/")
     found.get("properties", {}).pop("created-at", None)
+    if (current := found.get("current-snapshot-id")) not in {None, -1}:
+        # The specification implies this branch. We write it out if a registered file lacks it.
+        found["refs"].setdefault("main", {"snapshot-id": current, "type": "branch"})
     for node, key in places(found):
         is_time = key in {"timestamp-ms", "last-updated-ms"}
         if key == "metadata-file" or (is_time and started_ms <= node[key] <= now_ms()):

@@ -10,17 +10,18 @@ from msgspec import Struct
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.metadata.commits import METADATA_BYTES_MAX
 from objstore.iceberg.metadata.history import put_in_order
+from objstore.iceberg.metadata.shapes import Long
 
 __all__ = ["decompressed", "served"]
 
 
 class _Entry(Struct, rename="kebab", gc=False):
-    timestamp_ms: int
+    timestamp_ms: Long
 
 
 class _Outline(Struct, rename="kebab", omit_defaults=True):
     location: str
-    last_updated_ms: int = 0
+    last_updated_ms: Long = 0
     snapshot_log: list[_Entry] | None = None
     metadata_log: list[_Entry] | None = None
 

@@ -269,3 +269,8 @@ def test_a_file_that_is_not_utf_8_is_a_bad_request():
     data = json.dumps(created() | {"vendor": "?"}).encode().replace(b"?", b"\xff")
     with pytest.raises(BadRequest):
         commits.apply_commit(CommitTable(), served(data, "", NOW), "", NOW, is_view=False)
+
+
+def test_a_time_beyond_64_bits_is_not_repaired():
+    with pytest.raises(BadRequest):
+        served(json.dumps(created() | {"last-updated-ms": 2**63}).encode(), "", NOW)
