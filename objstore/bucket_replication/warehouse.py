@@ -180,20 +180,20 @@ class WarehouseOrder:
             self._barrier = progress.read_through, date, not progress.scan
         position, date, is_after_scans = self._barrier
         (home,) = await self._catalog.changes(sender.bucket, {self._home: FROM_END}, 0)
-        sent = self._progress_in(home).catalog_date
-        if sent >= date and not await self._spares_tables(has_sent=bool(sent)):
+        sent = self._progress_in(home)
+        if sent.catalog_date >= date and not await self._spares_tables(sent.catalog_stamp):
             progress.released, self._barrier = position, None
             if progress.held_scan and is_after_scans:
                 self._start_scan(Scan(progress.held_scan) | Scan.DELETIONS)
                 progress.held_scan = 0
 
-    async def _spares_tables(self, *, has_sent: bool) -> bool:
+    async def _spares_tables(self, last_sent: str) -> bool:
         """Return whether the destination is a warehouse whose catalog this bucket no longer maintains.
 
         Only a warehouse rejects changes of the catalog object. Another bucket takes its delete marker before the others.
         """
         sender, current = self._sender, await self._current()
-        is_gone = current.is_delete_marker if current else has_sent
+        is_gone = current.is_delete_marker if current else bool(last_sent)
         if is_warehouse(sender.bucket) and not is_gone:
             return False
         if not 0 < self._retry_at - (now := sender.parts.clock.now()) <= _RETRY_MS:
