@@ -100,8 +100,9 @@ class RenameTable(Struct, frozen=True):
 class CommitTable(Struct, frozen=True):
     """The body of updateTable and replaceView, and one change of a transaction."""
 
-    updates: list[Json] | None = None
+    updates: list[Json]
     requirements: list[Json] | None = None
+    """The specification requires it, but Java does not, and ClickHouse omits it."""
     identifier: Identifier | None = None
 
 

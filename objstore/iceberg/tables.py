@@ -230,9 +230,7 @@ class Tables:
             return _Change(name, before, LoadedTable(before, current))
         after = _next_version(files, name, before, result)
         is_moved = after.table.locations[0] not in before.locations
-        if is_moved and not any(
-            one.get("action") == "set-location" for one in request.updates or ()
-        ):
+        if is_moved and not any(one.get("action") == "set-location" for one in request.updates):
             # The client that overwrote the file would move the table with this caller's permissions.
             raise BadRequest(
                 f"{uri} was overwritten, and names a location that is not the table's: {result.location}. "

@@ -45,6 +45,10 @@ DELIBERATE = {
         r"400 .*Expected.*\.(properties|location|stage-create|default-namespace|\w+-log`)",
         "200",
     ),
+    "A commit without updates is probably misspelled": (
+        r"400 .*(required field `updates`|got `null` - at `\$\.updates`)",
+        "200|409",
+    ),
     # Another status.
     "After a 409, a client retries with new sequence numbers and row IDs": (
         "409 Cannot add (a )?snapshot",

@@ -302,6 +302,7 @@ def test_bad_input_changes_nothing(play, monkeypatch):
             *((TABLES, body) for body in (b"", b"[]", b"\xff", b'"\\ud800"', b"[" * 100_000)),
             (TABLES, json.dumps(new).encode() + b" " * 4 * 1024 * 1024),
             (T, updating("enable-magic")),
+            (T, {"update": []}),
             (T, updating("set-properties", updates={"k" * 50_001: ""})),
             (T, updating("upgrade-format-version", format_version=4)),
             (T, updating("set-current-schema", schema_id=7)),

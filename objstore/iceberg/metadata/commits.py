@@ -131,7 +131,7 @@ def is_creation(request: CommitTable) -> bool:
 
 def create_by_commit(request: CommitTable, location: str, now_ms: int) -> Metadata:
     """Finish a staged creation."""
-    updates = list(map(read_update, request.updates or ()))
+    updates = list(map(read_update, request.updates))
     version = next((one.value for one in updates if one.action == "upgrade-format-version"), 2)
     table = TableBuilder(empty_table(version, location, now_ms), now_ms)
     _apply(table, updates)
@@ -143,7 +143,7 @@ def apply_commit(
 ) -> Metadata | None:
     """Check the requirements and apply the updates. Return None if they change nothing."""
     requirements = [read_requirement(one, is_view=is_view) for one in request.requirements or ()]
-    updates = list(map(read_update, request.updates or ()))
+    updates = list(map(read_update, request.updates))
     with reading(uri):
         found = (
             ViewBuilder(msgspec.json.decode(current), now_ms)
@@ -187,9 +187,9 @@ def _is_replay(table: TableBuilder, updates: list[Update]) -> bool:
     """Recognize a commit that a client or proxy sends again. A conflict would make the client delete committed files."""
     added = [one.value for one in updates if one.action == "add-snapshot"]
     return bool(added) and all(
-        table.snapshots.get(one["snapshot-id"], {}).get("manifest-list")
-        == one.get("manifest-list", "")
+        table.snapshots.get(one["snapshot-id"], {}).get(name) == one.get(name)
         for one in added
+        for name in ("snapshot-id", "parent-snapshot-id", "manifest-list", "manifests")
     )
 
 

@@ -117,6 +117,12 @@ def test_row_ids_are_counted_and_never_given_twice():
         committed(table, *append(2))
 
 
+def test_a_snapshot_with_another_parent_is_not_taken_for_a_repeated_commit():
+    table = committed(created(), *append(1), *append(2))
+    with pytest.raises(BadRequest, match="already exists"):
+        committed(table, *append(2, more={"parent-snapshot-id": 1}))
+
+
 def test_a_schema_must_fit_every_partition_spec():
     spec = {"fields": [{"source-id": 1, "name": "b", "transform": "bucket[4]"}]}
     table = created(partition_spec=spec)
@@ -177,9 +183,9 @@ def test_the_work_of_a_commit_is_linear():
     assert steps(200) < 4.2 * steps(50)
 
 
-def test_a_commit_needs_no_lists_and_a_creation_no_other_requirement():
+def test_a_commit_needs_no_requirements_and_a_creation_no_other_requirement():
     data = json.dumps(created()).encode()
-    request = parse(b'{"requirements": null}', CommitTable)
+    request = parse(b'{"updates": []}', CommitTable)
     assert commits.apply_commit(request, data, "", NOW, is_view=False) is None
     mixed = [{"type": "assert-create"}, {"type": "assert-default-spec-id", "default-spec-id": 0}]
     with pytest.raises(BadRequest, match="no other requirement"):
@@ -268,7 +274,7 @@ def test_a_registered_file_gets_no_repairs_so_it_must_need_none(schema):
 def test_a_file_that_is_not_utf_8_is_a_bad_request():
     data = json.dumps(created() | {"vendor": "?"}).encode().replace(b"?", b"\xff")
     with pytest.raises(BadRequest):
-        commits.apply_commit(CommitTable(), served(data, "", NOW), "", NOW, is_view=False)
+        commits.apply_commit(CommitTable([]), served(data, "", NOW), "", NOW, is_view=False)
 
 
 def test_a_time_beyond_64_bits_is_not_repaired():
