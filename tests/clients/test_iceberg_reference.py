@@ -93,6 +93,7 @@ DELIBERATE = {
 CONFUSING = {
     # Sequences of actions in one commit for which Java's result is not the reference.
     "Java loses an addition that gets the ID of a removed one": "remove-schemas.*add-schema|remove-partition-specs.*add-spec",
+    "Java logs a snapshot that was removed and added again": "set-snapshot-ref remove-snapshots add-snapshot",
     "Java does not resolve -1 to a view's repeated schema": "add-schema.*add-(schema|view-version).*add-view-version",
 }
 
@@ -269,9 +270,8 @@ class Sequence:
             reasons = [
                 text for text, pattern in CONFUSING.items() if re.search(pattern, " ".join(names))
             ]
-            if not reasons or not (
-                java.status == 200 or "Unloadable" in java.error or "Null" in java.error
-            ):
+            is_confused = re.search("Unloadable|Null|Cannot find source column", java.error)
+            if not reasons or not (java.status == 200 or is_confused):
                 raise
             self.counts[f"deliberate: {reasons[0]}"] += 1
             return False

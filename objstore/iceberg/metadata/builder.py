@@ -101,7 +101,10 @@ class Builder:
     def __init__(self, document: Json, now_ms: int) -> None:
         self.document, self.now_ms = document, now_ms
         self.properties: dict[str, str] = document.setdefault("properties", {})
-        present = [{"type": "struct", "schema-id": 0} | one for one in document["schemas"]]
+        present = [
+            {"type": "struct"} | one | {"schema-id": one.get("schema-id") or 0}
+            for one in document["schemas"]
+        ]
         self.schemas = Versions(present, "schema-id", schemas.content_of)
 
     def assign_uuid(self, uuid: str) -> bool:

@@ -123,6 +123,12 @@ def test_a_snapshot_with_another_parent_is_not_taken_for_a_repeated_commit():
         committed(table, *append(2, more={"parent-snapshot-id": 1}))
 
 
+def test_a_stored_schema_with_a_null_id_is_the_first():
+    table = committed(created(), *evolve(column(2, "long")))
+    table["schemas"][0]["schema-id"] = None
+    assert [one["schema-id"] for one in committed(table, *append(1))["schemas"]] == [0, 1]
+
+
 def test_a_schema_must_fit_every_partition_spec():
     spec = {"fields": [{"source-id": 1, "name": "b", "transform": "bucket[4]"}]}
     table = created(partition_spec=spec)
