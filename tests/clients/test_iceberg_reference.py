@@ -93,7 +93,7 @@ DELIBERATE = {
 CONFUSING = {
     # Sequences of actions in one commit for which Java's result is not the reference.
     "Java loses an addition that gets the ID of a removed one": "remove-schemas.*add-schema|remove-partition-specs.*add-spec",
-    "Java logs a snapshot that was removed and added again": "set-snapshot-ref remove-snapshots add-snapshot",
+    "Java logs a snapshot that was removed and added again": "set-snapshot-ref( remove-snapshots)+ add-snapshot",
     "Java does not resolve -1 to a view's repeated schema": "add-schema.*add-(schema|view-version).*add-view-version",
 }
 
