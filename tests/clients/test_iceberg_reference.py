@@ -37,7 +37,7 @@ DELIBERATE = {
     "A UUID is well-formed and never changes": ("400 (Cannot reassign|Invalid) uuid", "200"),
     "Only the released format versions exist": ("400 Table format version", "200"),
     "Readers would misunderstand the table": (
-        "400 .*(field-id is repeated|ID -1 is reserved|must be 0 in v1)",
+        "400 .*((field-id|key-id .*) is repeated|ID -1 is reserved|must be 0 in v1)",
         "200",
     ),
     "A codec is checked when it is set, not when it is used": ("400 .*compression-codec", "200"),
@@ -71,7 +71,7 @@ DELIBERATE = {
     ),
     "Fields with an obvious value are optional": (
         "200|409",
-        r"400 .*(missing \w+: (fields|spec-id|order-id)|type from json: \{)",
+        r"400 .*(path must not be null or empty|missing \w+: (fields|spec-id|order-id)|type from json: \{)",
     ),
     "A staged creation needs no location, spec or order": (
         "200",

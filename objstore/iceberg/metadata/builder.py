@@ -113,7 +113,7 @@ class Builder:
         return present is None and self.set(self.uuid_key, uuid)
 
     def set_location(self, location: str) -> bool:
-        return self.set("location", location.rstrip("/"))
+        return self.set("location", location.rstrip("/")) or location.endswith("/")
 
     def set_properties(self, updates: dict[str, str]) -> bool:
         is_known = updates.get(_CODEC, "none").lower() in {"none", "gzip"}

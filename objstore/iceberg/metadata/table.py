@@ -62,7 +62,8 @@ def _completed(table: Json) -> Json:
             table |= {"partition-specs": [spec], "default-spec-id": 0}
         if "sort-orders" not in table:
             table |= {"sort-orders": [{"order-id": 0, "fields": []}], "default-sort-order-id": 0}
-        table["last-partition-id"] = table.get("last-partition-id") or FIRST_FIELD_ID - 1
+        if table.get("last-partition-id") is None:
+            table["last-partition-id"] = FIRST_FIELD_ID - 1
     checked: Json = typed(table, shapes.Table, "table metadata")
     return checked
 

@@ -129,6 +129,12 @@ def test_a_stored_schema_with_a_null_id_is_the_first():
     assert [one["schema-id"] for one in committed(table, *append(1))["schemas"]] == [0, 1]
 
 
+def test_an_optional_field_of_version_1_is_checked_if_it_is_present():
+    table = created(version=1) | {"last-partition-id": {}}
+    with pytest.raises(BadRequest, match="last-partition-id"):
+        commits.registered(json.dumps(table).encode(), is_view=False)
+
+
 def test_a_schema_must_fit_every_partition_spec():
     spec = {"fields": [{"source-id": 1, "name": "b", "transform": "bucket[4]"}]}
     table = created(partition_spec=spec)
