@@ -288,10 +288,9 @@ async def read_metadata(files: BucketFiles, key: str) -> bytes:
         data = await files.read(key, METADATA_BYTES_MAX)
     except NoSuchKey:
         raise NotFound(f"Location does not exist: {files.uri(key)}") from None
-    now = files.services.clock.now()
     if len(data) > _INLINE_BYTES_MAX:
-        return await asyncio.to_thread(served, data, files.uri(key), now)
-    return served(data, files.uri(key), now)
+        return await asyncio.to_thread(served, data, files.uri(key))
+    return served(data, files.uri(key))
 
 
 async def _require_new_locations(files: BucketFiles, change: _Change) -> None:

@@ -528,8 +528,8 @@ def fuzz_iceberg_metadata(data: bytes) -> None:
                 parse(data, iceberg_documents.CommitTable), table.document, "", 0, is_view=False
             ),
         ),
-        (False, lambda: iceberg_commits.registered(served(data, "", 0), is_view=False)),
-        (True, lambda: iceberg_commits.registered(served(data, "", 0), is_view=True)),
+        (False, lambda: iceberg_commits.registered(served(data, ""), is_view=False)),
+        (True, lambda: iceberg_commits.registered(served(data, ""), is_view=True)),
     ):
         try:
             result = produce()
@@ -537,10 +537,10 @@ def fuzz_iceberg_metadata(data: bytes) -> None:
             continue
         if result is not None:
             iceberg_commits.registered(result.document, is_view=is_view)
-            assert served(result.document, "", 0) == result.document
+            assert served(result.document, "") == result.document
             assert is_view or describe(result.document, "").location == result.location
     with suppress(CatalogError):
-        iceberg_commits.apply_commit(touch, served(data, "", 0), "", 0, is_view=False)
+        iceberg_commits.apply_commit(touch, served(data, ""), "", 0, is_view=False)
 
 
 def fuzz_key_file(data: bytes) -> None:

@@ -36,16 +36,12 @@ def require_correct_clock(log: list[Json], added: Container[int], now_ms: int) -
             )
 
 
-def put_in_order(table: Json, now_ms: int) -> bool:
-    """Correct the times that would keep Java from loading or changing a table. Return whether there were any."""
+def put_in_order(table: Json) -> bool:
+    """Raise the times that would keep Java from loading a table. Return whether there were any."""
     is_changed = False
     for name in ("snapshot-log", "metadata-log"):
         last = {"timestamp-ms": table["last-updated-ms"]}
-        entries = [*table.get(name, ()), last]
-        for after, entry in pairwise([{"timestamp-ms": now_ms}, *reversed(entries)]):
-            if entry["timestamp-ms"] > now_ms + SKEW_MS_MAX:
-                entry["timestamp-ms"], is_changed = after["timestamp-ms"], True
-        for before, entry in pairwise(entries):
+        for before, entry in pairwise([*table.get(name, ()), last]):
             if entry["timestamp-ms"] < before["timestamp-ms"] - SKEW_MS_MAX:
                 entry["timestamp-ms"], is_changed = before["timestamp-ms"], True
         table["last-updated-ms"] = last["timestamp-ms"]

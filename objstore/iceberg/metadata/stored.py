@@ -40,7 +40,7 @@ def decompressed(data: bytes) -> bytes:
     return text
 
 
-def served(data: bytes, uri: str, now_ms: int) -> bytes:
+def served(data: bytes, uri: str) -> bytes:
     """Check that a file is one JSON object, because a client can overwrite it.
 
     Version 0.2.0 stored the times of clients with wrong clocks. They are put in order here, so that Java can load such a table.
@@ -48,10 +48,10 @@ def served(data: bytes, uri: str, now_ms: int) -> bytes:
     data = decompressed(data)
     try:
         outline = msgspec.to_builtins(msgspec.json.decode(data, type=_Outline))
-        if "last-updated-ms" not in outline or not put_in_order(outline, now_ms):
+        if "last-updated-ms" not in outline or not put_in_order(outline):
             return data
         table = {name: one for name, one in msgspec.json.decode(data).items() if one is not None}
-        put_in_order(table, now_ms)
+        put_in_order(table)
         return msgspec.json.encode(table)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise BadRequest(f"{uri} is not Iceberg metadata: {error}") from error

@@ -268,7 +268,7 @@ class TableBuilder(Builder):
         table["snapshot-log"] = self._finished_snapshot_log()
         obsolete = self._log_previous_file(previous_uri)
         table["last-updated-ms"] = self.now_ms
-        history.put_in_order(table, self.now_ms)
+        history.put_in_order(table)
         typed(table["next-row-id"], shapes.Long, "next-row-id")
         for name, value in self._optional_fields().items():
             table[name] = value

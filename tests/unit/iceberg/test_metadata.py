@@ -154,14 +154,14 @@ def test_a_snapshot_from_a_wrong_clock_is_rejected(seconds, problem):
     assert committed(table, *append(2, NOW + seconds * 900))["current-snapshot-id"] == 2
 
 
-@pytest.mark.parametrize(("entry", "skew_ms"), [(0, 600_000), (1, 600_000), (1, -600_000)])
+@pytest.mark.parametrize(("entry", "skew_ms"), [(0, 600_000), (1, -600_000)])
 def test_times_that_are_already_stored_out_of_order_are_repaired(entry, skew_ms):
     table = committed(committed(created(), *append(1)), *append(2))
     table["snapshot-log"][entry]["timestamp-ms"] += skew_ms
-    loaded = json.loads(served(json.dumps(table).encode(), "", NOW))
+    loaded = json.loads(served(json.dumps(table).encode(), ""))
     for repaired in (loaded, committed(loaded, *append(3))):
         times = {entry["timestamp-ms"] for entry in repaired["snapshot-log"]}
-        assert times == {NOW} == {repaired["last-updated-ms"]}
+        assert times == {max(NOW, NOW + skew_ms)} == {repaired["last-updated-ms"]}
 
 
 def test_the_work_of_a_commit_is_linear():
@@ -179,7 +179,9 @@ def test_the_work_of_a_commit_is_linear():
             removed += [update("remove-partition-statistics", snapshot_id=n)]
             removed += [update("remove-schemas", schema_ids=[n - 1])]
 
-        def note(*_):
+        def note(frame, *_):
+            if not frame.f_globals.get("__name__", "").startswith("objstore.iceberg"):
+                return None  # Such as the finalizers of other tests' garbage.
             calls.append(None)
             return note
 
@@ -192,7 +194,7 @@ def test_the_work_of_a_commit_is_linear():
         assert not any(table[name] for name in ("snapshots", "refs", "partition-statistics"))
         return len(calls)
 
-    assert steps(200) < 4.2 * steps(50)
+    assert 3 < steps(200) / steps(50) < 4.2
 
 
 def test_a_commit_needs_no_requirements_and_a_creation_no_other_requirement():
@@ -286,7 +288,7 @@ def test_a_registered_file_gets_no_repairs_so_it_must_need_none(schema):
 def test_a_file_that_is_not_utf_8_is_a_bad_request():
     data = json.dumps(created() | {"vendor": "?"}).encode().replace(b"?", b"\xff")
     with pytest.raises(BadRequest):
-        commits.apply_commit(CommitTable([]), served(data, "", NOW), "", NOW, is_view=False)
+        commits.apply_commit(CommitTable([]), served(data, ""), "", NOW, is_view=False)
 
 
 def test_a_time_beyond_64_bits_is_not_repaired():
