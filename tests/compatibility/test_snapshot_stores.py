@@ -59,7 +59,9 @@ def verify_links(s3):
 
 
 def verify_table(store):
-    metadata = sample.iceberg(store, sample.TABLE, appending(2, parent=1))["metadata"]
+    commit = appending(2, parent=1)
+    commit["updates"][0]["snapshot"]["timestamp-ms"] = int(NOW.timestamp() * 1000)
+    metadata = sample.iceberg(store, sample.TABLE, commit)["metadata"]
     assert [snapshot["snapshot-id"] for snapshot in metadata["snapshots"]] == [1, 2]
 
 
@@ -81,6 +83,9 @@ def verify_everything(store, expected, released_state):
     state = state_of(store, store.nodes[-1])
     assert list(differences(released_state, state)) == []
     assert state["contents"] == released_state["contents"]
+    # The release took this time from a snapshot with a slow clock. Java could not load that, so it is now put in order.
+    table = expected["features"]["table"]
+    table["last-updated-ms"] = table["metadata-log"][-1]["timestamp-ms"]
     assert list(differences(expected["features"], sample.features_of(store))) == []
     verify_access(store, store.nodes[-1], expected)
     verify_snapshots(store, expected)

@@ -293,4 +293,4 @@ def test_a_file_that_is_not_utf_8_is_a_bad_request():
 
 def test_a_time_beyond_64_bits_is_not_repaired():
     with pytest.raises(BadRequest):
-        served(json.dumps(created() | {"last-updated-ms": 2**63}).encode(), "", NOW)
+        served(json.dumps(created() | {"last-updated-ms": 2**63}).encode(), "")
