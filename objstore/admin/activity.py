@@ -68,9 +68,9 @@ def activity_operation(activity: JobActivity) -> Operation:
     return Operation(
         method="GET",
         path="activity",
-        meaning="Get the status of repair, rebalancing and other background jobs.",
+        summary="Get the status of repair, rebalancing and other background jobs.",
         serve=serve,
-        gives=Activity,
+        response=Activity,
         action="objstore:GetActivity",
     )
 
@@ -95,9 +95,9 @@ def resume_operation(pauses: Pauses) -> Operation:
     return Operation(
         method="POST",
         path="resume",
-        meaning="Resume lifecycle, replication or notifications in a store that was restored from a backup.",
+        summary="Resume lifecycle, replication or notifications in a store that was restored from a backup.",
         serve=resume,
-        takes=JobsToResume,
-        gives=PausedJobs,
+        request=JobsToResume,
+        response=PausedJobs,
         action="objstore:ChangeCluster",
     )

@@ -77,7 +77,7 @@ async def _serve(operation: Operation, request: Request) -> Response:
     document = await read_json(request)
     values = {**(request.query_params if uses_query else document), **request.path_params}
     try:
-        parameters = msgspec.convert(values, operation.takes, strict=not uses_query)
+        parameters = msgspec.convert(values, operation.request, strict=not uses_query)
     except msgspec.ValidationError as error:
         raise ConsoleError(400, "InvalidParameter", _explain(error)) from error
     work = partial(operation.serve, principal, parameters)

@@ -119,25 +119,25 @@ class BucketReplicationApi:
         yield Operation(
             method="GET",
             path="buckets/{bucket}/replication",
-            meaning="Get the backlog and the failures of each replication destination.",
+            summary="Get the backlog and the failures of each replication destination.",
             serve=self._status,
-            takes=ReplicatedBucket,
-            gives=ReplicationReport,
+            request=ReplicatedBucket,
+            response=ReplicationReport,
         )
         yield Operation(
             method="POST",
             path="buckets/{bucket}/replication/resync",
-            meaning="Send every version that the rules cover and a destination lacks.",
+            summary="Send every version that the rules cover and a destination lacks.",
             serve=self._resync,
-            takes=ResyncRequest,
+            request=ResyncRequest,
         )
         yield Operation(
             method="GET",
             path="buckets/{bucket}/replication/targets",
-            meaning="List the targets that a bucket may replicate to.",
+            summary="List the targets that a bucket may replicate to.",
             serve=self._list_targets,
-            takes=ReplicatedBucket,
-            gives=ReplicationTargets,
+            request=ReplicatedBucket,
+            response=ReplicationTargets,
         )
 
     async def _bucket(self, principal: AdminPrincipal, name: str, operation: str) -> BucketRecord:

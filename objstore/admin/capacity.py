@@ -97,9 +97,9 @@ def capacity_operation(
     return Operation(
         method="GET",
         path="capacity",
-        meaning="Get the filesystem space and the logical and physical size of the stored objects.",
+        summary="Get the filesystem space and the logical and physical size of the stored objects.",
         serve=serve,
-        gives=Capacity,
+        response=Capacity,
         action="objstore:GetCluster",
         is_long=True,
     )

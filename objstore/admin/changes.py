@@ -111,13 +111,13 @@ class ChangeFeedApi:
         yield Operation(
             method="GET",
             path="buckets/{bucket}/changes",
-            meaning="Get the changes of a bucket after a token, optionally waiting for the first one.",
+            summary="Get the changes of a bucket after a token, optionally waiting for the first one.",
             serve=self._changes,
-            takes=ChangesRequest,
-            gives=Changes,
+            request=ChangesRequest,
+            response=Changes,
             is_long=True,
         )
-        for method, meaning, serve, takes in (
+        for method, summary, serve, request in (
             (
                 "GET",
                 "Get the change feed setting and the change log's status.",
@@ -130,10 +130,10 @@ class ChangeFeedApi:
             yield Operation(
                 method=method,
                 path="buckets/{bucket}/change-feed",
-                meaning=meaning,
+                summary=summary,
                 serve=serve,
-                takes=takes,
-                gives=FeedStatus,
+                request=request,
+                response=FeedStatus,
                 action="" if method == "GET" else _MANAGE,
             )
 

@@ -48,16 +48,16 @@ def clock_operations(guard: ClockGuard) -> Iterator[Operation]:
     yield Operation(
         method="GET",
         path="clock",
-        meaning="Compare the system clock with the trusted time of object lock and lifecycle rules.",
+        summary="Compare the system clock with the trusted time of object lock and lifecycle rules.",
         serve=get,
-        gives=ClockStatus,
+        response=ClockStatus,
         action="objstore:GetCluster",
     )
     yield Operation(
         method="POST",
         path="clock/accept",
-        meaning="Make every node trust its system clock after a jump.",
+        summary="Make every node trust its system clock after a jump.",
         serve=accept,
-        gives=ClockStatus,
+        response=ClockStatus,
         action="objstore:ChangeCluster",
     )

@@ -68,9 +68,9 @@ def history_operation(recorder: Recorder, address: str) -> Operation:
     return Operation(
         method="GET",
         path="metrics",
-        meaning="Get requests, traffic and filesystem usage for the last hour, day or month.",
+        summary="Get requests, traffic and filesystem usage for the last hour, day or month.",
         serve=serve,
-        takes=HistoryAsked,
-        gives=History,
+        request=HistoryAsked,
+        response=History,
         action="objstore:GetMetrics",
     )

@@ -26,14 +26,14 @@ def iam_operations(
     for service, handlers in actions.items():
         for name in sorted(handlers.keys() - UNSIGNED):
             handler = handlers[name]
-            meaning = (handler.__doc__ or f"The AWS action {name}.").partition("\n")[0]
+            summary = (handler.__doc__ or f"The AWS action {name}.").partition("\n")[0]
             yield Operation(
                 method="POST",
                 path=f"{service}/{name}",
-                meaning=meaning,
+                summary=summary,
                 serve=_server(f"{service}:{name}", handler, directory),
-                takes=dict[str, Any],
-                gives=dict[str, Any],
+                request=dict[str, Any],
+                response=dict[str, Any],
             )
 
 

@@ -53,24 +53,24 @@ def import_operations(reports: ImportReports, clock: Clock) -> Iterator[Operatio
     yield Operation(
         method="GET",
         path="imports",
-        meaning="List the progress of imports into this store.",
+        summary="List the progress of imports into this store.",
         serve=get,
-        gives=ImportList,
+        response=ImportList,
         action="objstore:ListImports",
     )
     yield Operation(
         method="PUT",
         path="imports/{id}",
-        meaning="Report the progress of an import.",
+        summary="Report the progress of an import.",
         serve=put,
-        takes=ImportReport,
+        request=ImportReport,
         action="objstore:ReportImport",
     )
     yield Operation(
         method="DELETE",
         path="imports/{id}",
-        meaning="Remove the report of an import. This does not stop the importer.",
+        summary="Remove the report of an import. This does not stop the importer.",
         serve=remove,
-        takes=ImportName,
+        request=ImportName,
         action="objstore:ReportImport",
     )

@@ -74,25 +74,25 @@ class LdapApi:
         yield Operation(
             method="POST",
             path="ldap/test",
-            meaning="Test the LDAP settings step by step, on each server.",
+            summary="Test the LDAP settings step by step, on each server.",
             serve=self._test,
-            takes=LdapTestRequest,
-            gives=LdapTestResult,
+            request=LdapTestRequest,
+            response=LdapTestResult,
         )
         yield Operation(
             method="GET",
             path="ldap/policies",
-            meaning="List the policies attached to LDAP users and groups.",
+            summary="List the policies attached to LDAP users and groups.",
             serve=self._list,
-            gives=LdapPolicyList,
+            response=LdapPolicyList,
         )
         yield Operation(
             method="POST",
             path="ldap/policies",
-            meaning="Attach policies to an LDAP user or group, or detach them.",
+            summary="Attach policies to an LDAP user or group, or detach them.",
             serve=self._change,
-            takes=LdapPolicyChange,
-            gives=LdapPolicyChanged,
+            request=LdapPolicyChange,
+            response=LdapPolicyChanged,
         )
 
     async def _test(self, principal: AdminPrincipal, request: LdapTestRequest) -> LdapTestResult:

@@ -110,10 +110,10 @@ class LifecyclePreviews:
         return Operation(
             method="POST",
             path="lifecycle-preview",
-            meaning="Report what lifecycle rules would delete or transition, without changing anything.",
+            summary="Report what lifecycle rules would delete or transition, without changing anything.",
             serve=self._preview,
-            takes=LifecyclePreviewRequest,
-            gives=LifecyclePreview,
+            request=LifecyclePreviewRequest,
+            response=LifecyclePreview,
         )
 
     async def _preview(

@@ -91,42 +91,42 @@ class MasterKeysApi:
         yield Operation(
             method="GET",
             path="master-keys",
-            meaning="List the master keys, with the state of Vault and of the rewrap job.",
+            summary="List the master keys, with the state of Vault and of the rewrap job.",
             serve=self._list,
-            gives=MasterKeys,
+            response=MasterKeys,
             action="objstore:ListMasterKeys",
         )
         yield Operation(
             method="POST",
             path="master-keys",
-            meaning="Create a master key.",
+            summary="Create a master key.",
             serve=self._create,
-            takes=MasterKeyName,
-            gives=MasterKey,
+            request=MasterKeyName,
+            response=MasterKey,
             action="objstore:CreateMasterKey",
         )
         yield Operation(
             method="POST",
             path="master-keys/{name}/rotate",
-            meaning="Add a version to a master key, and start the rewrap job.",
+            summary="Add a version to a master key, and start the rewrap job.",
             serve=self._rotate,
-            takes=MasterKeyName,
-            gives=MasterKey,
+            request=MasterKeyName,
+            response=MasterKey,
             action=_ROTATE,
         )
         yield Operation(
             method="POST",
             path="master-keys/rewrap",
-            meaning="Start the job that wraps all data keys under the current master key versions.",
+            summary="Start the job that wraps all data keys under the current master key versions.",
             serve=self._rewrap,
             action=_ROTATE,
         )
         yield Operation(
             method="POST",
             path="master-keys/protect",
-            meaning="Move the master keys to the configured secret key or Vault, and start the rewrap job.",
+            summary="Move the master keys to the configured secret key or Vault, and start the rewrap job.",
             serve=self._protect,
-            gives=MasterKeys,
+            response=MasterKeys,
             action=_ROTATE,
         )
 

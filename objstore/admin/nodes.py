@@ -71,18 +71,18 @@ class NodesView:
         yield Operation(
             method="GET",
             path="nodes",
-            meaning="Get the cluster nodes, the effect of another node failure, and rebalance progress.",
+            summary="Get the cluster nodes, the effect of another node failure, and rebalance progress.",
             serve=self.nodes,
-            gives=Nodes,
+            response=Nodes,
             action="objstore:GetCluster",
         )
         yield Operation(
             method="POST",
             path="nodes",
-            meaning="Add, drain or remove a node, or throttle the rebalance. `is_trial` requests a dry run.",
+            summary="Add, drain or remove a node, or throttle the rebalance. `is_trial` requests a dry run.",
             serve=self.change,
-            takes=ChangeAsked,
-            gives=Outlook,
+            request=ChangeAsked,
+            response=Outlook,
             action="objstore:ChangeCluster",
         )
 

@@ -26,7 +26,7 @@ _ERROR: Final = {
 
 def describe(operations: Iterable[Operation]) -> dict[str, Any]:
     rows = tuple(operations)
-    kinds = dict.fromkeys(kind for row in rows for kind in (row.takes, row.gives))
+    kinds = dict.fromkeys(kind for row in rows for kind in (row.request, row.response))
     schemas, components = msgspec.json.schema_components(kinds, ref_template=_SCHEMAS)
     schema_of = dict(zip(kinds, schemas, strict=True))
     paths: dict[str, dict[str, Any]] = {}
@@ -54,11 +54,11 @@ def describe(operations: Iterable[Operation]) -> dict[str, Any]:
 
 def _operation(row: Operation, schema_of: dict[type[Any], dict[str, Any]]) -> dict[str, Any]:
     name = f"{row.method.lower()}-{row.path.replace('/', '-').replace('{', '').replace('}', '')}"
-    shown: dict[str, Any] = {"operationId": name, "summary": row.meaning}
+    shown: dict[str, Any] = {"operationId": name, "summary": row.summary}
     in_path = [part[1:-1] for part in row.path.split("/") if part[0] == "{"]
     shown["parameters"] = [_parameter(one, "path", required=True) for one in in_path]
     if row.method in {"GET", "DELETE"}:
-        fields = [one for one in msgspec.structs.fields(row.takes) if one.name not in in_path]
+        fields = [one for one in msgspec.structs.fields(row.request) if one.name not in in_path]
         shown["parameters"] += [
             _parameter(
                 one.name, "query", required=one.required, schema=msgspec.json.schema(one.type)
@@ -66,11 +66,11 @@ def _operation(row: Operation, schema_of: dict[type[Any], dict[str, Any]]) -> di
             for one in fields
         ]
     else:
-        content = {"application/json": {"schema": schema_of[row.takes]}}
+        content = {"application/json": {"schema": schema_of[row.request]}}
         shown["requestBody"] = {"content": content}
     if row.action:
         shown["description"] = f"Requires the permission `{row.action}`."
-    answer = {"application/json": {"schema": schema_of[row.gives]}}
+    answer = {"application/json": {"schema": schema_of[row.response]}}
     error = {"application/json": {"schema": {"$ref": _SCHEMAS.format(name="Error")}}}
     shown["responses"] = {
         "200": {"description": "Success.", "content": answer},

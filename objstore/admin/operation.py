@@ -24,12 +24,11 @@ class Operation:
     method: str
     path: str
     """Relative to `/api/v1/`; `{name}` is a parameter."""
-    meaning: str
-    """The OpenAPI summary."""
+    summary: str
     serve: Callable[[AdminPrincipal, Any], Awaitable[Any]]
-    takes: type[Any] = Nothing
+    request: type[Any] = Nothing
     """The parameter type: the query string for GET and DELETE, otherwise the JSON body."""
-    gives: type[Any] = Nothing
+    response: type[Any] = Nothing
     action: str = ""
     """The store-wide permission that the caller needs. If empty, the handler authorizes the request."""
     is_long: bool = False

@@ -65,17 +65,17 @@ class PolicyViews:
         yield Operation(
             method="GET",
             path="bucket-access",
-            meaning="Get a bucket's policy and public access. Requires s3:GetBucketPolicy.",
+            summary="Get a bucket's policy and public access. Requires s3:GetBucketPolicy.",
             serve=self._bucket_access,
-            takes=BucketAccessQuery,
-            gives=BucketAccess,
+            request=BucketAccessQuery,
+            response=BucketAccess,
         )
         yield Operation(
             method="GET",
             path="policy-warnings",
-            meaning="List the policies that the caller can read and that have unsupported parts.",
+            summary="List the policies that the caller can read and that have unsupported parts.",
             serve=self._warnings,
-            gives=PolicyWarnings,
+            response=PolicyWarnings,
             is_long=True,
         )
 

@@ -57,10 +57,10 @@ class ReplicationVerifyApi:
         return Operation(
             method="POST",
             path="buckets/{bucket}/replication/verify",
-            meaning="Compare the next versions of a bucket with their replicas. This changes nothing.",
+            summary="Compare the next versions of a bucket with their replicas. This changes nothing.",
             serve=self._verify,
-            takes=VerifyRequest,
-            gives=VerificationStep,
+            request=VerifyRequest,
+            response=VerificationStep,
             action="objstore:VerifyReplication",
             is_long=True,
         )

@@ -90,26 +90,26 @@ class ReportsApi:
         yield Operation(
             method="GET",
             path="access-log",
-            meaning="Get the target of a bucket's access log, and the cause if its delivery fails.",
+            summary="Get the target of a bucket's access log, and the cause if its delivery fails.",
             serve=self._access_log,
-            takes=ReportsRequest,
-            gives=AccessLogStatus,
+            request=ReportsRequest,
+            response=AccessLogStatus,
         )
         yield Operation(
             method="GET",
             path="inventories",
-            meaning="List the inventory configurations of a bucket with the status of their reports.",
+            summary="List the inventory configurations of a bucket with the status of their reports.",
             serve=self._list,
-            takes=ReportsRequest,
-            gives=InventoryStatuses,
+            request=ReportsRequest,
+            response=InventoryStatuses,
         )
         yield Operation(
             method="POST",
             path="inventories/run",
-            meaning="Start an inventory report now, or retry a failing one.",
+            summary="Start an inventory report now, or retry a failing one.",
             serve=self._run,
-            takes=InventoryRunRequest,
-            gives=InventoryStatus,
+            request=InventoryRunRequest,
+            response=InventoryStatus,
         )
 
     async def _access_log(

@@ -183,50 +183,50 @@ class RestoreViews:
         yield Operation(
             method="POST",
             path="restores",
-            meaning="Start restoring a bucket or prefix to a point in time or a snapshot, or a dry run of that.",
+            summary="Start restoring a bucket or prefix to a point in time or a snapshot, or a dry run of that.",
             serve=self._start,
-            takes=NewRestore,
-            gives=Restore,
+            request=NewRestore,
+            response=Restore,
         )
         yield Operation(
             method="GET",
             path="restores",
-            meaning="List the running and recent restores of a bucket.",
+            summary="List the running and recent restores of a bucket.",
             serve=self._list,
-            takes=RestoreBucket,
-            gives=Restores,
+            request=RestoreBucket,
+            response=Restores,
         )
         yield Operation(
             method="GET",
             path="restores/{id}",
-            meaning="Get the progress of a restore, with changed and failed keys.",
+            summary="Get the progress of a restore, with changed and failed keys.",
             serve=self._get,
-            takes=RestoreNamed,
-            gives=Restore,
+            request=RestoreNamed,
+            response=Restore,
         )
         yield Operation(
             method="DELETE",
             path="restores/{id}",
-            meaning="Cancel a restore. Keys that it has restored stay restored.",
+            summary="Cancel a restore. Keys that it has restored stay restored.",
             serve=self._cancel,
-            takes=RestoreNamed,
-            gives=Restore,
+            request=RestoreNamed,
+            response=Restore,
         )
         yield Operation(
             method="GET",
             path="restore-window",
-            meaning="Get the restore window of a bucket and the space that it takes.",
+            summary="Get the restore window of a bucket and the space that it takes.",
             serve=self._get_window,
-            takes=RestoreBucket,
-            gives=RestoreWindowStatus,
+            request=RestoreBucket,
+            response=RestoreWindowStatus,
         )
         yield Operation(
             method="PUT",
             path="restore-window",
-            meaning="Set how long a bucket keeps overwritten and deleted objects for restores.",
+            summary="Set how long a bucket keeps overwritten and deleted objects for restores.",
             serve=self._put_window,
-            takes=NewRestoreWindow,
-            gives=RestoreWindowStatus,
+            request=NewRestoreWindow,
+            response=RestoreWindowStatus,
         )
 
     async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:

@@ -124,36 +124,36 @@ class ScrubView:
         yield Operation(
             method="GET",
             path="scrub",
-            meaning="Get the progress and the results of the scrub.",
+            summary="Get the progress and the results of the scrub.",
             serve=self._status,
-            gives=ScrubStatus,
+            response=ScrubStatus,
             action="objstore:GetActivity",
         )
         yield Operation(
             method="POST",
             path="scrub",
-            meaning="Start, pause, resume or cancel the scrub.",
+            summary="Start, pause, resume or cancel the scrub.",
             serve=self._command,
-            takes=ScrubCommand,
-            gives=ScrubStatus,
+            request=ScrubCommand,
+            response=ScrubStatus,
             action="objstore:ChangeCluster",
         )
         yield Operation(
             method="GET",
             path="scrub/unrecoverable",
-            meaning="List the damaged objects that the scrub cannot repair.",
+            summary="List the damaged objects that the scrub cannot repair.",
             serve=self._unrecoverable,
-            takes=UnrecoverableQuery,
-            gives=UnrecoverablePage,
+            request=UnrecoverableQuery,
+            response=UnrecoverablePage,
             action="objstore:ExplainObject",
         )
         yield Operation(
             method="POST",
             path="scrub/dismiss",
-            meaning="End the alarm for damaged versions that are no longer current.",
+            summary="End the alarm for damaged versions that are no longer current.",
             serve=self._dismiss,
-            takes=ScrubDismissal,
-            gives=ScrubStatus,
+            request=ScrubDismissal,
+            response=ScrubStatus,
             action="objstore:ChangeCluster",
         )
 

@@ -72,25 +72,25 @@ class SnapshotSchedulesApi:
         yield Operation(
             method="GET",
             path=path,
-            meaning="List the snapshot schedules of a bucket.",
+            summary="List the snapshot schedules of a bucket.",
             serve=self._list,
-            takes=SnapshotBucket,
-            gives=SnapshotSchedules,
+            request=SnapshotBucket,
+            response=SnapshotSchedules,
         )
         yield Operation(
             method="PUT",
             path=f"{path}/{{name}}",
-            meaning="Add or replace a snapshot schedule.",
+            summary="Add or replace a snapshot schedule.",
             serve=self._put,
-            takes=NewSnapshotSchedule,
-            gives=SnapshotSchedule,
+            request=NewSnapshotSchedule,
+            response=SnapshotSchedule,
         )
         yield Operation(
             method="DELETE",
             path=f"{path}/{{name}}",
-            meaning="Remove a snapshot schedule. Its snapshots stay.",
+            summary="Remove a snapshot schedule. Its snapshots stay.",
             serve=self._remove,
-            takes=SnapshotScheduleNamed,
+            request=SnapshotScheduleNamed,
         )
 
     async def _list(self, principal: AdminPrincipal, request: SnapshotBucket) -> SnapshotSchedules:

@@ -137,50 +137,50 @@ class SnapshotsApi(NamedTuple):
         yield Operation(
             method="POST",
             path=every,
-            meaning="Take a snapshot of a bucket.",
+            summary="Take a snapshot of a bucket.",
             serve=self._create,
-            takes=NewSnapshot,
-            gives=BucketSnapshot,
+            request=NewSnapshot,
+            response=BucketSnapshot,
         )
         yield Operation(
             method="GET",
             path=every,
-            meaning="List the snapshots of a bucket with their sizes.",
+            summary="List the snapshots of a bucket with their sizes.",
             serve=self._list,
-            takes=SnapshotBucket,
-            gives=BucketSnapshots,
+            request=SnapshotBucket,
+            response=BucketSnapshots,
         )
         yield Operation(
             method="GET",
             path=one,
-            meaning="Get a snapshot by its name or ID.",
+            summary="Get a snapshot by its name or ID.",
             serve=self._get,
-            takes=SnapshotNamed,
-            gives=BucketSnapshot,
+            request=SnapshotNamed,
+            response=BucketSnapshot,
         )
         yield Operation(
             method="DELETE",
             path=one,
-            meaning="Delete a snapshot, and the objects that only it keeps.",
+            summary="Delete a snapshot, and the objects that only it keeps.",
             serve=self._delete,
-            takes=SnapshotNamed,
+            request=SnapshotNamed,
         )
         yield Operation(
             method="GET",
             path=f"{one}/diff",
-            meaning="List the keys that differ between a snapshot and another one or the live bucket.",
+            summary="List the keys that differ between a snapshot and another one or the live bucket.",
             serve=self._diff,
-            takes=SnapshotDiffAsked,
-            gives=SnapshotDiff,
+            request=SnapshotDiffAsked,
+            response=SnapshotDiff,
             is_long=True,
         )
         yield Operation(
             method="POST",
             path=f"{one}/credentials",
-            meaning="Create read-only temporary credentials that are pinned to a snapshot.",
+            summary="Create read-only temporary credentials that are pinned to a snapshot.",
             serve=self._pin,
-            takes=NewPinnedCredentials,
-            gives=PinnedCredentials,
+            request=NewPinnedCredentials,
+            response=PinnedCredentials,
         )
 
     async def _create(self, principal: AdminPrincipal, request: NewSnapshot) -> BucketSnapshot:

@@ -97,9 +97,9 @@ class StoreView:
         yield Operation(
             method="GET",
             path="cluster",
-            meaning="Get the drives, ring and health of the store.",
+            summary="Get the drives, ring and health of the store.",
             serve=self._cluster,
-            gives=Cluster,
+            response=Cluster,
             action="objstore:GetCluster",
         )
 

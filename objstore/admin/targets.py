@@ -153,53 +153,53 @@ class TargetsApi:
         yield Operation(
             method="GET",
             path="targets",
-            meaning="List the outbound targets with their status.",
+            summary="List the outbound targets with their status.",
             serve=self._list,
-            takes=TargetQuery,
-            gives=Targets,
+            request=TargetQuery,
+            response=Targets,
             action="objstore:ListTargets",
         )
         yield Operation(
             method="POST",
             path="targets",
-            meaning="Add or replace an outbound target.",
+            summary="Add or replace an outbound target.",
             serve=self._add,
-            takes=NewTarget,
-            gives=TargetStatus,
+            request=NewTarget,
+            response=TargetStatus,
             action=_MANAGE,
         )
         yield Operation(
             method="POST",
             path="targets/{name}/test",
-            meaning="Send a test event to a target, or check the keys of an S3 target.",
+            summary="Send a test event to a target, or check the keys of an S3 target.",
             serve=self._test,
-            takes=TargetName,
-            gives=TargetTest,
+            request=TargetName,
+            response=TargetTest,
             action=_MANAGE,
         )
         yield Operation(
             method="POST",
             path="targets/{name}/skip",
-            meaning="Discard one event that a target rejects, so that the bucket's later events are sent.",
+            summary="Discard one event that a target rejects, so that the bucket's later events are sent.",
             serve=self._skip,
-            takes=FailedEvent,
+            request=FailedEvent,
             action=_MANAGE,
         )
         yield Operation(
             method="DELETE",
             path="targets/{name}",
-            meaning="Remove a target. Buckets that use it keep their undelivered changes.",
+            summary="Remove a target. Buckets that use it keep their undelivered changes.",
             serve=self._remove,
-            takes=TargetName,
+            request=TargetName,
             action=_MANAGE,
         )
         yield Operation(
             method="GET",
             path="buckets/{bucket}/notification-targets",
-            meaning="List the ARNs that a bucket's notification rules may name.",
+            summary="List the ARNs that a bucket's notification rules may name.",
             serve=self._of_bucket,
-            takes=TargetBucket,
-            gives=TargetArns,
+            request=TargetBucket,
+            response=TargetArns,
         )
 
     async def _list(self, principal: AdminPrincipal, query: TargetQuery) -> Targets:

@@ -35,17 +35,17 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
     yield Operation(
         method="GET",
         path="tolerance",
-        meaning="Get the numbers of nodes, drives and zones that can be lost now.",
+        summary="Get the numbers of nodes, drives and zones that can be lost now.",
         serve=get,
-        gives=FaultTolerance,
+        response=FaultTolerance,
         action="objstore:GetCluster",
     )
     yield Operation(
         method="PUT",
         path="tolerance",
-        meaning="Choose whether the store survives one loss or two, and what the data of a cluster survives.",
+        summary="Choose whether the store survives one loss or two, and what the data of a cluster survives.",
         serve=put,
-        takes=ToleranceRequest,
-        gives=TolerancePlan,
+        request=ToleranceRequest,
+        response=TolerancePlan,
         action="objstore:ChangeCluster",
     )

@@ -116,49 +116,49 @@ class WarehousesApi:
         yield Operation(
             method="GET",
             path="warehouses",
-            meaning="List the buckets that are Iceberg warehouses.",
+            summary="List the buckets that are Iceberg warehouses.",
             serve=self._list,
-            gives=Warehouses,
+            response=Warehouses,
         )
         yield Operation(
             method="GET",
             path=one,
-            meaning="Get a warehouse with its client settings, namespaces and table names.",
+            summary="Get a warehouse with its client settings, namespaces and table names.",
             serve=partial(_translating, self._get),
-            takes=WarehouseNamed,
-            gives=WarehouseStatus,
+            request=WarehouseNamed,
+            response=WarehouseStatus,
         )
         yield Operation(
             method="PUT",
             path=one,
-            meaning="Make a bucket an Iceberg warehouse, or change its settings.",
+            summary="Make a bucket an Iceberg warehouse, or change its settings.",
             serve=partial(_translating, self._put),
-            takes=NewWarehouse,
-            gives=WarehouseStatus,
+            request=NewWarehouse,
+            response=WarehouseStatus,
         )
         yield Operation(
             method="DELETE",
             path=one,
-            meaning="Make a warehouse an ordinary bucket. Its objects and its catalog are kept.",
+            summary="Make a warehouse an ordinary bucket. Its objects and its catalog are kept.",
             serve=self._delete,
-            takes=WarehouseNamed,
-            gives=WarehouseRemoved,
+            request=WarehouseNamed,
+            response=WarehouseRemoved,
         )
         yield Operation(
             method="GET",
             path=f"{one}/table",
-            meaning="Get the schema, partitioning, properties and snapshots of an Iceberg table.",
+            summary="Get the schema, partitioning, properties and snapshots of an Iceberg table.",
             serve=partial(_translating, self._table),
-            takes=WarehouseTableNamed,
-            gives=TableDescription,
+            request=WarehouseTableNamed,
+            response=TableDescription,
         )
         yield Operation(
             method="POST",
             path=f"{one}/rollback",
-            meaning="Start or continue the rollback of one Iceberg table to a bucket snapshot.",
+            summary="Start or continue the rollback of one Iceberg table to a bucket snapshot.",
             serve=partial(_translating, self._roll_back),
-            takes=NewTableRollback,
-            gives=TableRollback,
+            request=NewTableRollback,
+            response=TableRollback,
         )
 
     async def _list(self, principal: AdminPrincipal, _: object) -> Warehouses:

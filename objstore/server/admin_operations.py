@@ -52,12 +52,12 @@ def store_operations(
     yield Operation(
         method="GET",
         path="explain",
-        meaning="Get an object's placement: hash, partitions, drives and shard states.",
+        summary="Get an object's placement: hash, partitions, drives and shard states.",
         serve=Explainer(
             path.gateway.registry, backend.catalog, backend.rings, backend.drives
         ).explain,
-        takes=ExplainAsked,
-        gives=Explanation,
+        request=ExplainAsked,
+        response=Explanation,
         action="objstore:ExplainObject",
     )
     failed_events = FailedEvents(backend.catalog, path.parts.ids)

@@ -163,26 +163,26 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield Operation(
         method="GET",
         path="buckets",
-        meaning="List buckets with their usage, quota and public access.",
+        summary="List buckets with their usage, quota and public access.",
         serve=buckets.list,
-        takes=BucketsAsked,
-        gives=Buckets,
+        request=BucketsAsked,
+        response=Buckets,
     )
     yield Operation(
         method="POST",
         path="may",
-        meaning="Check the caller's permissions on buckets and objects.",
+        summary="Check the caller's permissions on buckets and objects.",
         serve=buckets.may,
-        takes=MayAsked,
-        gives=MayAnswers,
+        request=MayAsked,
+        response=MayAnswers,
     )
     yield Operation(
         method="GET",
         path="search",
-        meaning="Search the objects under a prefix by name, sorted by name, date or size.",
+        summary="Search the objects under a prefix by name, sorted by name, date or size.",
         serve=search.search,
-        takes=SearchAsked,
-        gives=Found,
+        request=SearchAsked,
+        response=Found,
         is_long=True,
     )
     yield LifecyclePreviews(
@@ -235,22 +235,26 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
         parts.trusted_time,
     )
     yield Operation(
-        method="GET", path="shares", meaning="List share links.", serve=shares.working, gives=Shares
+        method="GET",
+        path="shares",
+        summary="List share links.",
+        serve=shares.working,
+        response=Shares,
     )
     yield Operation(
         method="POST",
         path="shares",
-        meaning="Create a share link (presigned URL) for an object that the caller can read.",
+        summary="Create a share link (presigned URL) for an object that the caller can read.",
         serve=shares.create,
-        takes=NewShare,
-        gives=ShownShare,
+        request=NewShare,
+        response=ShownShare,
     )
     yield Operation(
         method="DELETE",
         path="shares/{id}",
-        meaning="Revoke a share link.",
+        summary="Revoke a share link.",
         serve=shares.revoke,
-        takes=ShareNamed,
+        request=ShareNamed,
     )
 
 

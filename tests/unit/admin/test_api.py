@@ -19,8 +19,8 @@ async def serve(_principal, asked):
 
 
 ROWS = [
-    Operation(method="DELETE", path="links/{id}", meaning="", serve=serve, takes=Named),
-    Operation(method="POST", path="links", meaning="", serve=serve, takes=Named),
+    Operation(method="DELETE", path="links/{id}", summary="", serve=serve, request=Named),
+    Operation(method="POST", path="links", summary="", serve=serve, request=Named),
 ]
 
 
