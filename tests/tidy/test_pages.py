@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import tomllib
 
 import click
 
@@ -10,7 +11,6 @@ from objstore.cli.main import cli
 
 BLOCK = re.compile(r"^ *```.*?^ *```$", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)")
-OF_THE_ENVIRONMENT = re.compile(r"^ *(?:nohup )?(?:objstore-node|python) ", re.MULTILINE)
 COMMAND_LINE = re.compile(r"objstore-node ([a-z][^`|>;&#\n]*)")
 
 
@@ -31,12 +31,13 @@ def test_every_link_leads_to_a_page_and_its_heading(root, files) -> None:
             )
 
 
-def test_commands_of_the_environment_are_on_the_path_of_the_reader(root, files) -> None:
-    """A newcomer's terminal finds neither `objstore-node` nor, on Debian, `python`."""
-    for page in (root / file for file in files if str(file).endswith(".md")):
-        text = page.read_text(encoding="utf-8")
-        if any(OF_THE_ENVIRONMENT.search(block) for block in BLOCK.findall(text)):
-            assert ". .venv/bin/activate" in text, f"{page} does not say where its commands are"
+def test_the_installation_page_explains_the_environment_and_every_extra(root) -> None:
+    """Other pages assume that `objstore-node` is on the PATH, and name an extra without saying how to install it."""
+    text = (root / "docs" / "installation.md").read_text(encoding="utf-8")
+    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    assert ". .venv/bin/activate" in text
+    for extra, requirements in project["optional-dependencies"].items():
+        assert f"`{extra}`" in text or not requirements, extra
 
 
 def unknown_words(words: list[str]) -> list[str]:
