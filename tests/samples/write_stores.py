@@ -5,7 +5,7 @@ Run by the version of objstore whose formats are to be kept, in a checkout of it
     .venv/bin/python .../tests/samples/write_stores.py stores-v1.tar.xz
 
 The archive has a store for each number of directories in `COUNTS`, and beside it, as JSON, what `contents_of` returned. Every
-later version has to return the same (`tests/e2e/test_stores_of_before.py`).
+later version has to return the same (`tests/e2e/test_first_release_stores.py`).
 """
 
 import base64
