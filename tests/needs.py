@@ -11,6 +11,7 @@ This module runs before the environment exists, so it uses only the standard lib
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -231,6 +232,12 @@ NEEDS = {
         "metrics, warnings, jobs and recovery in a cluster",
         tmpfs(1024),
         "give the container more shared memory (--shm-size)",
+    ),
+    "glibc": Need(
+        "the tuning of the memory allocator",
+        lambda: "" if platform.libc_ver()[0] == "glibc" else "the C library is not glibc",
+        "use a distribution with glibc",
+        tiers=(FAST,),
     ),
     "cc": Need("failing system calls and power loss", programs("cc"), "install a C compiler"),
     "browser": Need("browser uploads and the web console", _why_no_browser, f"{GET} as root"),

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import platform
+import ctypes
 import subprocess
 import sys
+
+from objstore.server.process.allocator import keep_freed_memory
+from tests.needs import require
 
 PROGRAM = """
 import resource, sys
@@ -32,10 +35,13 @@ def faults(how):
 
 def test_freed_memory_is_not_fetched_again():
     """Twenty pieces at a time, as many uploads hold them: their pages are touched for the first time once only."""
-    if platform.libc_ver()[0] == "glibc":
-        assert faults("kept") < faults("default") / 10
-    else:
-        assert faults("kept") >= 0
+    require("glibc")
+    assert faults("kept") < faults("default") / 10
+
+
+def test_c_library_without_mallopt_is_left_unchanged(monkeypatch):
+    monkeypatch.setattr(ctypes, "CDLL", lambda _: object())
+    assert keep_freed_memory() is False
 
 
 def test_settled_objects_are_not_looked_at_again():
