@@ -17,7 +17,7 @@ from objstore.consensus.membership import (
     decode_membership,
     encode_membership,
 )
-from objstore.consensus.messages import Entry, EntryKind, Epoch, Message, Snapshot
+from objstore.consensus.messages import Entry, EntryKind, Epoch, Message, ReplicaImage
 from objstore.consensus.ready import (
     EntriesWanted,
     HardState,
@@ -49,8 +49,8 @@ __all__ = [
     "Ready",
     "Rejection",
     "ReplicaId",
+    "ReplicaImage",
     "Role",
-    "Snapshot",
     "SoftState",
     "Trace",
     "decode_membership",

@@ -24,7 +24,7 @@ from objstore.consensus.messages import (
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     Message,
     PromiseReply,
     PromiseRequest,
@@ -58,7 +58,7 @@ _HANDLERS: dict[type[object], str] = {
     PromiseReply: "_on_promise_reply",
     FetchRequest: "_on_fetch_request",
     FetchReply: "_on_fetch_reply",
-    InstallSnapshot: "_on_install_snapshot",
+    InstallImage: "_on_install_image",
     EpochRefused: "_on_epoch_refused",
     StateHash: "_on_state_hash",
 }
@@ -145,7 +145,7 @@ class PartitionLog(Candidate):
         leader qualifies only after a majority has learned its commit index, so that all replicas qualify at about the same time.
         """
         last = self._log.last_index
-        if self._applied != last or self._out is not None or self._snapshot is not None:
+        if self._applied != last or self._out is not None or self._image is not None:
             return False
         if self._role is LEADER:
             return self._is_commit_known
@@ -162,7 +162,7 @@ class PartitionLog(Candidate):
         has_led = self._led_epoch == log.last_epoch > 0
         led_index = max(self._commit, self._no_op_index - 1) if has_led else None
         voters = (
-            self._membership_at(self._applied).voters if can_read and self._snapshot is None else ()
+            self._membership_at(self._applied).voters if can_read and self._image is None else ()
         )
         return LogPosition(
             self.replica, log.last_epoch, log.last_index, led_index, self._applied, voters
@@ -181,15 +181,15 @@ class PartitionLog(Candidate):
         return self._may_have_rare_output and self._has_rare_output()
 
     def _has_rare_output(self) -> bool:
-        """Return whether any infrequent output is waiting for the caller, such as a role change or a partition snapshot."""
+        """Return whether any infrequent output is waiting for the caller, such as a role change or a replica image."""
         if (
             self._hard_state_changed
             or self._traces
             or self._reads_dropped
-            or self._snapshots_wanted
+            or self._images_wanted
             or self._entries_wanted
             or self._transfer_ready
-            or self._snapshot is not None
+            or self._image is not None
         ):
             return True
         return self._has_new_soft_state()
@@ -226,14 +226,14 @@ class PartitionLog(Candidate):
         if self._may_have_rare_output:
             ready = Ready(
                 self._take_hard_state() if self._hard_state_changed else None,
-                self._snapshot,
+                self._image,
                 truncate_from,
                 entries,
                 messages,
                 committed,
                 reads,
                 self._reads_dropped,
-                self._snapshots_wanted,
+                self._images_wanted,
                 compact_to,
                 self._transfer_ready,
                 self._take_soft_state() if self._soft_state_touched else None,
@@ -250,10 +250,10 @@ class PartitionLog(Candidate):
 
     def _clear_rare_output(self) -> None:
         self._reads_dropped = []
-        self._snapshots_wanted = []
+        self._images_wanted = []
         self._entries_wanted = []
         self._traces = []
-        self._snapshot, self._transfer_ready = None, NO_REPLICA
+        self._image, self._transfer_ready = None, NO_REPLICA
         self._may_have_rare_output = False
 
     def advance(self, ready: Ready) -> None:
@@ -332,7 +332,7 @@ class PartitionLog(Candidate):
 
     def _take_compaction(self) -> int:
         self._compacted_to = point = self._log.compacted_index
-        return 0 if self._snapshot is not None else point
+        return 0 if self._image is not None else point
 
     # --- compaction
 

@@ -1,4 +1,4 @@
-"""The follower role: votes, appends and truncates log entries, installs partition snapshots and sends entries to candidates.
+"""The follower role: votes, appends and truncates log entries, installs replica images and sends entries to candidates.
 
 A message from a lower epoch is rejected (`DESIGN.md` rule 1). A message from a higher epoch makes the replica vote for the sender
 (a *promise*), because only the leader that the control store assigned sends requests in that epoch. A response is sent only after
@@ -18,7 +18,7 @@ from objstore.consensus.messages import (
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     PromiseRequest,
     StateHash,
@@ -38,7 +38,7 @@ Several are kept because the leader's checksum for an index can arrive after the
 
 
 class Follower(ReplicaState):
-    """The follower side of a replica: handles vote, append and fetch requests, and installs partition snapshots."""
+    """The follower side of a replica: handles vote, append and fetch requests, and installs replica images."""
 
     __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
 
@@ -176,39 +176,39 @@ class Follower(ReplicaState):
             return self._commit, self._log.epoch_at(self._commit) or 0
         return found
 
-    # --- rule 7: snapshots
+    # --- rule 7: images
 
-    def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Install a partition snapshot, unless it is outdated. Leaders send these to followers, and voters to candidates."""
-        snapshot = message.snapshot
+    def _on_install_image(self, message: InstallImage, now: Instant) -> None:  # noqa: ARG002 common handler signature
+        """Install a replica image, unless it is outdated. Leaders send these to followers, and voters to candidates."""
+        image = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:
-                self._install_snapshot(message)
+                self._install_image(message)
             return
         if not self._accept_leader(message):
             return
-        self._install_snapshot(message)
+        self._install_image(message)
         self._send(
             AppendReply(
                 self.replica,
                 message.source,
                 message.epoch,
                 accepted=True,
-                index=max(snapshot.index, self._commit),
+                index=max(image.index, self._commit),
                 hint_epoch=0,
                 round=0,
                 commit=self._commit,
             )
         )
 
-    def _install_snapshot(self, message: InstallSnapshot) -> None:
-        snapshot = message.snapshot
-        if snapshot.index <= self._commit:
+    def _install_image(self, message: InstallImage) -> None:
+        image = message.snapshot
+        if image.index <= self._commit:
             return
-        if self._log.epoch_at(snapshot.index) == snapshot.epoch:
-            self._commit_to(snapshot.index)
+        if self._log.epoch_at(image.index) == image.epoch:
+            self._commit_to(image.index)
         else:
-            self._restore(snapshot)
+            self._restore(image)
 
     # --- serving fetches during a takeover
 
@@ -230,7 +230,7 @@ class Follower(ReplicaState):
         if found is not None:
             self._send(FetchReply(*reply_to, False, *found))
             return
-        self._snapshots_wanted.append(message.source)
+        self._images_wanted.append(message.source)
         self._may_have_rare_output = True
         self._send(FetchReply(*reply_to, False, index, epoch, snapshot_follows=True))
 

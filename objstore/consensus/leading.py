@@ -26,11 +26,11 @@ from objstore.consensus.messages import (
     Entry,
     EntryKind,
     EpochRefused,
-    InstallSnapshot,
-    Snapshot,
+    InstallImage,
+    ReplicaImage,
     StateHash,
 )
-from objstore.consensus.progress import REPLICATE, SNAPSHOT, Progress
+from objstore.consensus.progress import IMAGE, REPLICATE, Progress
 from objstore.consensus.quorum import has_majority, majority_index
 from objstore.consensus.ready import (
     CANDIDATE,
@@ -295,7 +295,7 @@ class Leader(Follower):
         """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
         If that position is before the leader's first entry in memory, the leader cannot compare the logs. It then resends
-        everything after the follower's commit index if it keeps older entries on disk, or else sends a partition snapshot.
+        everything after the follower's commit index if it keeps older entries on disk, or else sends a replica image.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -360,12 +360,12 @@ class Leader(Follower):
     def _resend(self, now: Instant) -> None:
         """Handle a retransmission timeout by resending to lagging followers.
 
-        This also aborts any leadership transfer, or transfer of a partition snapshot, that has passed its deadline.
+        This also aborts any leadership transfer, or transfer of a replica image, that has passed its deadline.
         """
         armed_at = (self._resend_at or now) - self.config.resend_ms
         for progress in self._progress.values():
-            if progress.state is SNAPSHOT and now >= progress.snapshot_deadline:
-                progress.end_snapshot()
+            if progress.state is IMAGE and now >= progress.image_deadline:
+                progress.end_image()
             behind = progress.match < self._log.last_index
             if behind and progress.heard_at <= armed_at:  # a responding follower is only slow
                 progress.timed_out()
@@ -428,7 +428,7 @@ class Leader(Follower):
                 agreed.append(peer)
         return has_majority(self._membership.voters, agreed)
 
-    # --- rule 7: membership and snapshots
+    # --- rule 7: membership and images
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
         """Append a membership change to the log. It takes effect before it commits, and is undone if its entry is truncated."""
@@ -472,10 +472,10 @@ class Leader(Follower):
         """Arrange for a follower to catch up when the log entries that it needs are no longer in memory.
 
         If old entries are kept on disk, ask the caller to read them, unless the follower is unresponsive. If old entries are not
-        kept, ask the caller for a snapshot of the partition.
+        kept, ask the caller for an image of the partition.
         """
         if not self.config.has_history:
-            self._request_snapshot(peer, progress)
+            self._request_image(peer, progress)
             return
         progress.wait_for_entries()
         if not progress.is_unresponsive:
@@ -488,15 +488,15 @@ class Leader(Follower):
         """Send a lagging follower the old log entries that the caller has read from disk, as the leader requested in `wanted`.
 
         `epoch` is the epoch of the entry just before `entries`. The entries must already be applied, because only such entries
-        are certain to be the same on every replica. If `entries` is empty, the leader asks the caller for a partition snapshot to
+        are certain to be the same on every replica. If `entries` is empty, the leader asks the caller for a replica image to
         send instead.
         """
         progress = self._progress.get(wanted.target)
-        if progress is None or progress.state is SNAPSHOT:
+        if progress is None or progress.state is IMAGE:
             return
         self._now = now
         if not entries:
-            self._request_snapshot(wanted.target, progress)
+            self._request_image(wanted.target, progress)
             return
         check(entries[0].index == wanted.after + 1, "other entries than those that were wanted")
         check(entries[-1].index <= self._applied, "entries were read that are not applied")
@@ -514,32 +514,32 @@ class Leader(Follower):
         )
         progress.round_sent = self._round
 
-    def _request_snapshot(self, peer: ReplicaId, progress: Progress) -> None:
-        deadline = Instant(self._now + self.config.snapshot_ms)
-        progress.needs_snapshot(index=self._log.compacted_index, deadline=deadline)
-        self._snapshots_wanted.append(peer)
-        self._trace("snapshot_wanted", peer=peer, first_held=self._log.compacted_index + 1)
+    def _request_image(self, peer: ReplicaId, progress: Progress) -> None:
+        deadline = Instant(self._now + self.config.image_ms)
+        progress.needs_image(index=self._log.compacted_index, deadline=deadline)
+        self._images_wanted.append(peer)
+        self._trace("image_wanted", peer=peer, first_held=self._log.compacted_index + 1)
 
-    def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
-        """Send a lagging replica the partition snapshot that the caller has created in response to `Ready.snapshots_wanted`.
+    def send_image(self, target: ReplicaId, image: ReplicaImage, now: Instant) -> None:
+        """Send a lagging replica the image that the caller has created in response to `Ready.images_wanted`.
 
-        `snapshot` must come from the `snapshot_point` method. A replica that is not the leader, for example after stepping down,
-        drops the snapshot unless `target` is the candidate that it voted for.
+        `image` must come from the `image_point` method. A replica that is not the leader, for example after stepping down,
+        drops the image unless `target` is the candidate that it voted for.
         """
         progress = self._progress.get(target)
         if progress is not None:
-            deadline = Instant(now + self.config.snapshot_ms)
-            progress.needs_snapshot(index=snapshot.index, deadline=deadline)
+            deadline = Instant(now + self.config.image_ms)
+            progress.needs_image(index=image.index, deadline=deadline)
         elif target != self._leader or target == self.replica:
-            self._trace("snapshot_dropped", target=target, index=snapshot.index)
+            self._trace("image_dropped", target=target, index=image.index)
             return
-        self._send(InstallSnapshot(self.replica, target, self._epoch, snapshot))
+        self._send(InstallImage(self.replica, target, self._epoch, image))
 
-    def report_snapshot_failed(self, target: ReplicaId, now: Instant) -> None:
-        """Report that a partition snapshot could not be sent to a follower. The leader then probes that follower's log again."""
+    def report_image_failed(self, target: ReplicaId, now: Instant) -> None:
+        """Report that a replica image could not be sent to a follower. The leader then probes that follower's log again."""
         progress = self._progress.get(target)
-        if progress is not None and progress.state is SNAPSHOT:
-            progress.end_snapshot()
+        if progress is not None and progress.state is IMAGE:
+            progress.end_image()
             self._wake(now)
 
     # --- leadership transfer

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from objstore.consensus.messages import Entry, Snapshot, entries_size, payload_size
+from objstore.consensus.messages import Entry, ReplicaImage, entries_size, payload_size
 from objstore.model.errors import InvariantError, check
 
 __all__ = ["ReplicaLog"]
@@ -109,14 +109,14 @@ class ReplicaLog:
             self._truncated = min(self._truncated or index, index)
         self.has_unemitted = self._emitted < self.last_index or self._truncated > 0
 
-    def restore(self, snapshot: Snapshot) -> None:
-        """Discard all entries because a partition snapshot replaces them. The log resumes at the snapshot's index and epoch."""
+    def restore(self, image: ReplicaImage) -> None:
+        """Discard all entries because a replica image replaces them. The log resumes at the image's index and epoch."""
         self._entries.clear()
         self.size_bytes = 0
         self._truncated = 0
         self.has_unemitted = False
-        self.compacted_index = self.last_index = self._emitted = snapshot.index
-        self._compacted_epoch = snapshot.epoch
+        self.compacted_index = self.last_index = self._emitted = image.index
+        self._compacted_epoch = image.epoch
 
     def compact_to(self, index: int) -> None:
         """Drop the entries up to `index` from memory. The `emit` method must already have returned them for writing to disk."""

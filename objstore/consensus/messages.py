@@ -25,11 +25,11 @@ __all__ = [
     "EpochRefused",
     "FetchReply",
     "FetchRequest",
-    "InstallSnapshot",
+    "InstallImage",
     "Message",
     "PromiseReply",
     "PromiseRequest",
-    "Snapshot",
+    "ReplicaImage",
     "StateHash",
     "entries_size",
     "payload_size",
@@ -67,8 +67,8 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     kind: EntryKind = EntryKind.COMMAND
 
 
-class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """A snapshot of the state machine as of one log entry. `data` is an opaque handle to the contents, set by the application."""
+class ReplicaImage(msgspec.Struct, frozen=True, array_like=True):
+    """The state machine as of one log entry (a snapshot, in Raft). `data` is the application's opaque handle to the contents."""
 
     index: int
     epoch: int
@@ -107,7 +107,7 @@ class FetchReply(Addressed, frozen=True):
     """A voter's response to a candidate's request for log entries.
 
     `matched` is True if both logs agree at the requested position, and the reply then carries the entries after that position.
-    Otherwise the reply gives an earlier index to retry from, or announces that the voter will send a Raft-style snapshot.
+    Otherwise the reply gives an earlier index to retry from, or announces that the voter will send a replica image.
     """
 
     matched: bool
@@ -145,10 +145,11 @@ class AppendReply(Addressed, frozen=True):
     commit: int
 
 
-class InstallSnapshot(Addressed, frozen=True):
-    """Tells a replica to replace its state and log with a Raft-style snapshot. The transport layer sends the snapshot data."""
+class InstallImage(Addressed, frozen=True, tag="InstallSnapshot"):
+    """Tells a replica to replace its state and log with a replica image. The transport layer sends the image data."""
 
-    snapshot: Snapshot
+    snapshot: ReplicaImage
+    """The released wire format fixes this name, the tag and `FetchReply.snapshot_follows`."""
 
 
 class EpochRefused(Addressed, frozen=True):
@@ -171,7 +172,7 @@ Message = (
     | FetchReply
     | AppendRequest
     | AppendReply
-    | InstallSnapshot
+    | InstallImage
     | EpochRefused
     | StateHash
 )

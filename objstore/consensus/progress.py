@@ -6,7 +6,7 @@
     REPLICATE  the logs agree: send optimistically within a window
        | needs entries that are compacted (also from PROBE)
        v
-    SNAPSHOT   wait until the snapshot has arrived or timed out, then PROBE
+    IMAGE   wait until the image has arrived or timed out, then PROBE
 
 `match` is the highest index that the follower has acknowledged, and `next` is the next index to send; match < next always holds.
 Everything up to `match` is durable on the follower and equal to the leader's log, so `match` never decreases within an epoch, in
@@ -27,10 +27,10 @@ class ProgressState(Enum):
 
     PROBE = "probe"
     REPLICATE = "replicate"
-    SNAPSHOT = "snapshot"
+    IMAGE = "image"
 
 
-PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
+PROBE, REPLICATE, IMAGE = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.IMAGE
 """Aliases of the `ProgressState` members for hot paths, because a global is ten times faster to read than an enum member."""
 
 
@@ -40,6 +40,8 @@ class Progress:
     __slots__ = (
         "commit_known",
         "heard_at",
+        "image_deadline",
+        "image_index",
         "is_unresponsive",
         "match",
         "needs_heartbeat",
@@ -47,8 +49,6 @@ class Progress:
         "paused",
         "round_acked",
         "round_sent",
-        "snapshot_deadline",
-        "snapshot_index",
         "state",
     )
 
@@ -67,8 +67,8 @@ class Progress:
         self.round_acked = 0
         self.commit_known = 0
         """The highest commit index that the follower has reported."""
-        self.snapshot_index = 0
-        self.snapshot_deadline = Instant(0)
+        self.image_index = 0
+        self.image_deadline = Instant(0)
 
     def capacity(self, window_entries: int) -> int:
         """Return how many more entries the leader may send to the follower now.
@@ -93,7 +93,7 @@ class Progress:
         if self.next <= self.match:
             self.next = self.match + 1
         if self.state is not REPLICATE:
-            if self.state is SNAPSHOT and self.match < self.snapshot_index:
+            if self.state is IMAGE and self.match < self.image_index:
                 return has_advanced
             self.state = REPLICATE
             self.next = self.match + 1
@@ -107,7 +107,7 @@ class Progress:
         `next` never moves back to an entry that the follower has already acknowledged.
         """
         self.is_unresponsive = False
-        if self.state is SNAPSHOT:
+        if self.state is IMAGE:
             return
         self.state = PROBE
         self.next = max(self.match + 1, min(probe_next, self.next))
@@ -126,14 +126,14 @@ class Progress:
         self.state = PROBE
         self.paused = True
 
-    def needs_snapshot(self, *, index: int, deadline: Instant) -> None:
-        """Pause sending until the follower has installed a partition snapshot at `index` or later, or until `deadline`."""
-        self.state = SNAPSHOT
-        self.snapshot_index = index
-        self.snapshot_deadline = deadline
+    def needs_image(self, *, index: int, deadline: Instant) -> None:
+        """Pause sending until the follower has installed a replica image at `index` or later, or until `deadline`."""
+        self.state = IMAGE
+        self.image_index = index
+        self.image_deadline = deadline
 
-    def end_snapshot(self) -> None:
-        """Record that sending a Raft-style snapshot failed or timed out, and go back to probing the follower's log position."""
+    def end_image(self) -> None:
+        """Record that sending a replica image failed or timed out, and go back to probing the follower's log position."""
         self.state = PROBE
         self.next = self.match + 1
         self.paused = False

@@ -2,7 +2,7 @@
 
 A `Ready` is a batch of work that a `PartitionLog` hands to its caller, which must process it in this order:
 
-    1. persist   in ONE transaction: `snapshot` (replaces state and log), `truncate_from`, `entries`, `hard_state`
+    1. persist   in ONE transaction: `image` (replaces state and log), `truncate_from`, `entries`, `hard_state`
     2. send      `messages`, only after that transaction is durable. If it holds nothing but `entries`, append
                  requests may be sent while it is in flight, because they report only what was durable before
     3. apply     `committed`, in order; state, applied index and results change in one transaction (may be that of step 1)
@@ -20,7 +20,7 @@ from enum import Enum
 import msgspec
 
 from objstore.consensus.membership import NO_MEMBERSHIP, NO_REPLICA, Membership, ReplicaId
-from objstore.consensus.messages import Entry, Epoch, Message, Snapshot
+from objstore.consensus.messages import Entry, Epoch, Message, ReplicaImage
 
 __all__ = [
     "EntriesWanted",
@@ -56,7 +56,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     retained_bytes: int = 1024 * 1024
     """Maximum total size of the applied log entries that are kept in memory for sending to lagging followers."""
     has_history: bool = False
-    """Whether old log entries remain on disk after they leave memory. If so, lagging followers get them, not a snapshot."""
+    """Whether old log entries remain on disk after they leave memory. If so, lagging followers get them, not an image."""
     expects_rollback: bool = False
     """Whether to guard against a replica that rejoins with older data under the same ID, as after a VM snapshot is restored.
 
@@ -64,8 +64,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """
     resend_ms: int = 500
     """How long a leader or candidate waits for a response before it resends. No timer runs if no response is outstanding."""
-    snapshot_ms: int = 60_000
-    """The timeout for sending a Raft-style snapshot to a follower. After it, the leader probes the follower's log again."""
+    image_ms: int = 60_000
+    """The timeout for sending a replica image to a follower. After it, the leader probes the follower's log again."""
     transfer_ms: int = 2_000
     """How long a leadership transfer may take before it is aborted. The leader rejects proposals during a transfer."""
     state_hash_every: int = 10_000
@@ -163,8 +163,8 @@ class Ready(msgspec.Struct, frozen=True):
     """A batch of work that the log's caller must persist, send and apply, in that order, like `Ready` in etcd's Raft library."""
 
     hard_state: HardState | None = None
-    snapshot: Snapshot | None = None
-    """A Raft-style snapshot that the caller must install first. It replaces the replica's applied state and its whole log."""
+    image: ReplicaImage | None = None
+    """A replica image that the caller must install first. It replaces the replica's applied state and its whole log."""
     truncate_from: int = 0
     """The index from which the caller must delete stored log entries before it writes `entries`; 0 to delete none."""
     entries: Sequence[Entry] = ()
@@ -174,8 +174,8 @@ class Ready(msgspec.Struct, frozen=True):
     reads: Sequence[ReadState] = ()
     reads_dropped: Sequence[object] = ()
     """The reads that failed because this replica lost leadership. Each is the token that the caller gave to `request_read`."""
-    snapshots_wanted: Sequence[ReplicaId] = ()
-    """Replicas that need a Raft-style snapshot. The caller creates the snapshot and passes it to `PartitionLog.send_snapshot`."""
+    images_wanted: Sequence[ReplicaId] = ()
+    """Replicas that need a replica image. The caller creates the image and passes it to `PartitionLog.send_image`."""
     compact_to: int = 0
     """The index up to which the caller may delete stored log entries; 0 if there is nothing new to delete."""
     transfer_to: ReplicaId = NO_REPLICA
@@ -188,10 +188,10 @@ class Ready(msgspec.Struct, frozen=True):
     @property
     def may_send_appends_early(self) -> bool:
         """Whether only new entries need persisting in this batch. If so, append requests may be sent before the disk sync."""
-        return self.hard_state is None and self.snapshot is None and not self.truncate_from
+        return self.hard_state is None and self.image is None and not self.truncate_from
 
     @property
     def must_persist(self) -> bool:
         if self.entries or self.truncate_from:
             return True
-        return self.hard_state is not None or self.snapshot is not None
+        return self.hard_state is not None or self.image is not None

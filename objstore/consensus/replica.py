@@ -4,7 +4,7 @@ Each rule of `DESIGN.md` is a small method, so a simulation can disable a single
 violation is detected. The rules are spread over this chain of classes, base class first:
 
     ReplicaState   promises (rule 1), current membership (rule 7), commit and applied indexes
-    Follower       append, truncate, snapshot, promise, serve fetches (rules 1, 4, 5)
+    Follower       append, truncate, image, promise, serve fetches (rules 1, 4, 5)
     Leader         propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
     Candidate      collect promises, fetch the most up-to-date log, start to lead (rules 1, 2, 3)
     PartitionLog   the public interface: receive, timers, Ready
@@ -24,7 +24,7 @@ from objstore.consensus.membership import (
     ReplicaId,
     decode_membership,
 )
-from objstore.consensus.messages import MEMBERSHIP, Entry, Epoch, Message, Snapshot
+from objstore.consensus.messages import MEMBERSHIP, Entry, Epoch, Message, ReplicaImage
 from objstore.consensus.ready import (
     FOLLOWER,
     EntriesWanted,
@@ -51,6 +51,8 @@ class ReplicaState:
         "_epoch",
         "_hard_state_changed",
         "_hint",
+        "_image",
+        "_images_wanted",
         "_is_only_voter",
         "_is_replicated",
         "_leader",
@@ -62,8 +64,6 @@ class ReplicaState:
         "_reads",
         "_reads_dropped",
         "_role",
-        "_snapshot",
-        "_snapshots_wanted",
         "_soft_state",
         "_soft_state_touched",
         "_traces",
@@ -97,13 +97,13 @@ class ReplicaState:
         self._soft_state = self._current_soft_state()
         self._soft_state_touched = False
         """Whether the role, epoch or leader was set, even to the same value, since the caller last took a `Ready` batch."""
-        self._snapshot: Snapshot | None = None
+        self._image: ReplicaImage | None = None
         self._may_have_rare_output = False
         """Set by rare events such as a role change. While it is False, building a `Ready` batch skips the checks for them."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []
-        self._snapshots_wanted: list[ReplicaId] = []
+        self._images_wanted: list[ReplicaId] = []
         self._entries_wanted: list[EntriesWanted] = []
         self._traces: list[Trace] = []
 
@@ -152,11 +152,11 @@ class ReplicaState:
         """Whether the partition has more than one replica. If so, entry payloads must be `bytes`, so that they can be sent."""
         return self._is_replicated
 
-    def snapshot_point(self, data: object = None) -> Snapshot:
-        """Return a Raft-style `Snapshot` of the state at the applied index. `data` is the caller's handle to the contents."""
+    def image_point(self, data: object = None) -> ReplicaImage:
+        """Return a `ReplicaImage` of the state at the applied index. `data` is the caller's handle to the contents."""
         epoch = self._log.epoch_at(self._applied)
         check(epoch is not None, "the applied entry is not in the log")
-        return Snapshot(self._applied, epoch or 0, self._membership_at(self._applied), data)
+        return ReplicaImage(self._applied, epoch or 0, self._membership_at(self._applied), data)
 
     # --- rule 1: epochs
 
@@ -224,15 +224,15 @@ class ReplicaState:
         self._log.truncate_from(index)
         self._forget_memberships_from(index)
 
-    def _restore(self, snapshot: Snapshot) -> None:
-        """Reset the log, the membership, and the commit and applied indexes to those of a Raft-style snapshot."""
-        check(snapshot.index > self._commit, "a snapshot must not take anything back")
-        self._log.restore(snapshot)
-        self._memberships = [(snapshot.index, snapshot.membership)]
+    def _restore(self, image: ReplicaImage) -> None:
+        """Reset the log, the membership, and the commit and applied indexes to those of a replica image."""
+        check(image.index > self._commit, "an image must not take anything back")
+        self._log.restore(image)
+        self._memberships = [(image.index, image.membership)]
         self._cache_membership()
-        self._commit = self._applying = self._applied = snapshot.index
-        self._snapshot = snapshot
-        self._trace("snapshot_installed", index=snapshot.index, epoch=snapshot.epoch)
+        self._commit = self._applying = self._applied = image.index
+        self._image = image
+        self._trace("image_installed", index=image.index, epoch=image.epoch)
 
     # --- outbox
 

@@ -26,7 +26,7 @@ from objstore.consensus.messages import (
     Epoch,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     PromiseRequest,
 )
@@ -155,7 +155,7 @@ class Candidate(Leader):
         if not self._is_from_source(message.source, message.epoch):
             return
         if message.snapshot_follows:
-            self._retry_at = Instant(now + self.config.snapshot_ms)
+            self._retry_at = Instant(now + self.config.image_ms)
         elif not message.matched:
             self._fetch(*self._conflict_hint(message.previous_index, message.previous_epoch), now)
         elif self._log.epoch_at(message.previous_index) == message.previous_epoch:
@@ -179,9 +179,9 @@ class Candidate(Leader):
         else:
             self._fetch(self._log.last_index, self._log.last_epoch, now)
 
-    def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:
-        """Install a Raft-style snapshot. If it came from the voter whose log this candidate is fetching, resume that fetch."""
-        super()._on_install_snapshot(message, now)
+    def _on_install_image(self, message: InstallImage, now: Instant) -> None:
+        """Install a replica image. If it came from the voter whose log this candidate is fetching, resume that fetch."""
+        super()._on_install_image(message, now)
         if self._is_from_source(message.source, message.epoch):
             self._continue_fetch(now)
 

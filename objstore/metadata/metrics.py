@@ -59,7 +59,7 @@ def register_catalog_metrics(
         Gauge(
             "objstore_metadata_snapshot_rows",
             "Rows copied to lagging replicas since the start.",
-            lambda: replicas().snapshot_rows,
+            lambda: replicas().image_rows,
         ),
         Gauge(
             "objstore_metadata_copies_stuck",

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from objstore.consensus import Entry, HardState, Membership, Ready, Snapshot, encode_membership
+from objstore.consensus import Entry, HardState, Membership, Ready, ReplicaImage, encode_membership
 from objstore.metadata.replicas.log import ReplicaLog, log_ends
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_writer
+from objstore.metadata.sqlite.image_stage import ImageStage, doomed, staged
 from objstore.metadata.sqlite.partition_rows import PartitionScan
 from objstore.metadata.sqlite.row_changes import RowChanges
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from tests.cost.filled_store import HOT, PARTITION, FilledStore
 from tests.cost.meter import Meter
@@ -29,7 +29,7 @@ def measure_replica(meter: Meter, store: FilledStore) -> None:
         closing(open_catalog_writer(home / CATALOG_FILE_NAME)) as target,
     ):
         with meter.measuring("opening a file"):
-            stage = SnapshotStage(target, InlineIds(source))
+            stage = ImageStage(target, InlineIds(source))
             Applier(source, PARTITION, InlineIds(source))
         with target:
             _copy(meter, source, stage)
@@ -37,7 +37,7 @@ def measure_replica(meter: Meter, store: FilledStore) -> None:
             _use_log(meter, target, store.size)
 
 
-def _copy(meter: Meter, source, stage: SnapshotStage) -> None:
+def _copy(meter: Meter, source, stage: ImageStage) -> None:
     scan, changes = PartitionScan(PARTITION), RowChanges(source)
     stage.begin(PARTITION, _COPY)
     changes.take(1, PARTITION)
@@ -53,7 +53,7 @@ def _copy(meter: Meter, source, stage: SnapshotStage) -> None:
         changes.stop(1)
 
 
-def _install(meter: Meter, stage: SnapshotStage) -> None:
+def _install(meter: Meter, stage: ImageStage) -> None:
     with meter.measuring("installation of a copy"):
         stage.has_staged(PARTITION, stage.cursor_of(PARTITION))
         assert stage.has_long_queues(PARTITION, 100)
@@ -86,7 +86,7 @@ def _use_log(meter: Meter, connection, size: int) -> None:
         "membership": lambda: log.set_membership(PARTITION, encode_membership(_MEMBERS)),
         "read": lambda: log.entries_after(PARTITION, size // 2, upto=size),
         "compact": lambda: log.compact(PARTITION, size),
-        "reset": lambda: log.persist(PARTITION, Ready(snapshot=Snapshot(2 * size, 2, _MEMBERS))),
+        "reset": lambda: log.persist(PARTITION, Ready(image=ReplicaImage(2 * size, 2, _MEMBERS))),
     }
     for name, step in steps.items():
         with meter.measuring(f"log {name}"):

@@ -47,7 +47,7 @@ BATCH_LIMITS = {
     "objstore.metadata.replicas.log.LOADED_BYTES": 10_000,
     "objstore.metadata.replicas.log.READ_ENTRIES": 100,
     "objstore.metadata.replicas.log.SLICE_ENTRIES": 100,
-    "objstore.metadata.sqlite.snapshot_stage.PURGED_ROWS": 100,
+    "objstore.metadata.sqlite.image_stage.PURGED_ROWS": 100,
     "objstore.metadata.sqlite.partition_rows.ROWS_MAX": 100,
     "objstore.metadata.state_machine.changes.TRIMMED_ROWS_MAX": 100,
     "objstore.metadata.state_machine.purge.PURGED_ROWS_MAX": 50,

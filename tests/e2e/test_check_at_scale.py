@@ -90,7 +90,7 @@ def test_row_scan_verifies_each_row_once_and_holds_no_transaction_between_pages(
 
 
 def test_row_scan_follows_a_bucket_to_its_new_row_id(store, writer):
-    """Installing a Raft snapshot has this effect."""
+    """Installing a replica image has this effect."""
     with closing(apsw.Connection(str(store / "catalog.sqlite"))) as reader:
         scan = row_scan.scan_partition(reader, bucket_partition(writer))
         found = [next(scan)]

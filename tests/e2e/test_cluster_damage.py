@@ -126,8 +126,8 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
 
 
 def test_record_damaged_in_both_sources_of_a_new_file_is_sealed_and_copied(store):
-    """The failed snapshot transfer starts a scrub, so redundancy returns without an operator."""
-    for _ in range(150):  # The log is compacted, so a new replica needs a snapshot.
+    """The failed image transfer starts a scrub, so redundancy returns without an operator."""
+    for _ in range(150):  # The log is compacted, so a new replica needs an image.
         assert s3(store, "PUT", KEYS[1], body=bytes(1000)).status == 200
     assert s3(store, "PUT", KEYS[1], body=KEYS[1].encode()).status == 200
     with store.stopped():

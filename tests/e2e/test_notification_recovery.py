@@ -1,4 +1,4 @@
-"""Waiting events survive a backup and a replica snapshot, and a full drive does not stop the trimming of the change log."""
+"""Waiting events survive a backup and a replica image, and a full drive does not stop the trimming of the change log."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_cluster_backup_restores_waiting_events(receiver, tmp_path):
         assert keys_of(receiver.wait(6)) == list("bcdefg")
 
 
-def test_replicas_from_snapshots_have_the_log_and_the_cursor(receiver, tmp_path):
+def test_replicas_from_images_have_the_log_and_the_cursor(receiver, tmp_path):
     """Each directory is emptied in turn, so that no original replica is left."""
     directories = [tmp_path / name for name in "abc"]
     with S3Server(directories, buckets="box", syncs=False) as server:
@@ -120,7 +120,7 @@ def test_replicas_from_snapshots_have_the_log_and_the_cursor(receiver, tmp_path)
             for entry in directory.iterdir():
                 shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
             server.start()
-            wait_until(lambda: is_rebuilt(server, rows=2500), "the snapshot")
+            wait_until(lambda: is_rebuilt(server, rows=2500), "the replica image")
         assert status(server, "box")["backlog"] == 2500
         receiver.status = 200
         receiver.wait(2501)

@@ -9,11 +9,11 @@ import pytest
 
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import BASE_FORMAT, PACKED_FORMAT, open_catalog_writer
+from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PACKED_TABLES, PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
 from objstore.metadata.sqlite.reference_walk import read_references
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
@@ -170,7 +170,7 @@ def test_packing_changes_no_result_or_logical_row_and_leaks_no_pieces(packed, pl
 def test_copy_of_a_partition_is_packed_by_its_target_and_a_purge_leaves_no_pieces(packed, plain):
     plain.apply(*history(Random(9), CommandKit(BUCKET)))
     stage, copy = (
-        SnapshotStage(packed.connection, InlineIds(packed.connection), packed.permit),
+        ImageStage(packed.connection, InlineIds(packed.connection), packed.permit),
         ("a", 0),
     )
     for _ in range(2):  # The second copy replaces the first.

@@ -38,9 +38,9 @@ class Witness(SimReplica):
         self.seen[change.kind] += 1
         super().change(change)
 
-    def _install(self, snapshot):
-        self.seen["snapshot"] += 1
-        super()._install(snapshot)
+    def _install(self, image):
+        self.seen["image"] += 1
+        super()._install(image)
 
     def _drop_waiting(self):
         self.seen["unknown outcome"] += len(self._waiting)
@@ -56,7 +56,7 @@ class ClientWitness(Client):
 
 
 def test_everything_happens_to_replicas_and_clients():
-    """Each point of the contract is crashed at, each step of a membership is taken, snapshots travel, outcomes get unknown."""
+    """Each point of the contract is crashed at, each step of a membership is taken, images travel, outcomes get unknown."""
     Witness.seen.clear()
     plans, open_writes = [], 0
     for seed in range(SCHEDULES):
@@ -68,7 +68,7 @@ def test_everything_happens_to_replicas_and_clients():
         assert isinstance(cluster.operator, Operator)
         assert cluster.operator.is_content
     points = [point for point in CrashPoint if point is not CrashPoint.AT_ONCE]
-    for what in (*points, *ChangeKind, "start", "failed sync", "snapshot", "unknown outcome"):
+    for what in (*points, *ChangeKind, "start", "failed sync", "image", "unknown outcome"):
         assert Witness.seen[what] > 0, what
     for fault in Fault:
         assert any(fault in plan.faults for plan in plans), fault

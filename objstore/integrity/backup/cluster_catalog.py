@@ -1,4 +1,4 @@
-"""The catalog of a cluster backup: snapshots of all partitions, merged into the single file of a standalone store."""
+"""The catalog of a cluster backup: images of all partitions, merged into the single file of a standalone store."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.file import open_catalog_writer
+from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import Slice, verify
 from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.bucket_partitions import versioning_rank
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
@@ -45,7 +45,7 @@ class CatalogCopy:
         self._connection.pragma("journal_mode", "OFF")
         self._connection.pragma("synchronous", "OFF")
         permit = PackingPermit(is_granted=True)  # A restored store is standalone.
-        self._stage = SnapshotStage(self._connection, InlineIds(self._connection), permit)
+        self._stage = ImageStage(self._connection, InlineIds(self._connection), permit)
         self._execute("BEGIN")
 
     @property
@@ -57,11 +57,11 @@ class CatalogCopy:
         self._connection.close()
 
     def begin(self, partition: PartitionId) -> None:
-        """Start a snapshot of a partition, and discard an unfinished one."""
+        """Start an image of a partition, and discard an unfinished one."""
         self._stage.begin(partition, _COPY)
 
     def add(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
-        """Add slices to the snapshot. Raises `CorruptRecord`."""
+        """Add slices to the image. Raises `CorruptRecord`."""
         for piece in slices:
             if piece.table not in _OMITTED:
                 verify(piece)
@@ -73,7 +73,7 @@ class CatalogCopy:
             self._stage.add(partition, _COPY, piece)
 
     def install(self, partition: PartitionId) -> None:
-        """Replace the rows of a partition with the finished snapshot."""
+        """Replace the rows of a partition with the finished image."""
         self._stage.install(partition)
         self._purge(doomed(partition))
 
@@ -90,7 +90,7 @@ class CatalogCopy:
     def keep_buckets(self, buckets: Iterable[BucketRecord]) -> set[BucketId]:
         """Make the partitions of each bucket agree, remove all other buckets, and return the IDs of those that remain.
 
-        A bucket operation changes its partitions one by one, so their snapshots can show different steps of it. A bucket that
+        A bucket operation changes its partitions one by one, so their images can show different steps of it. A bucket that
         lacks a partition was created or deleted during the backup, and is removed.
         """
         kept = {bucket.bucket_id for bucket in buckets if self._reconcile(bucket)}

@@ -199,7 +199,7 @@ class ReplicaScrub:
             for drive in survey.homes(partition)
         )
         filled = {drive: one for drive, one in slices.items() if one.applied or one.faults}
-        slices = filled or slices  # A replica that still waits for its snapshot has no intact row.
+        slices = filled or slices  # A replica that still waits for its image has no intact row.
         common = set.intersection(*({_identity(f) for f in s.faults} for s in slices.values()))
         lost: dict[object, RowFault] = {}
         for drive, one in slices.items():

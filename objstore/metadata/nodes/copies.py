@@ -1,4 +1,4 @@
-"""Partition snapshot transfers between nodes. Each batch of rows is sent as the payload of one bulk RPC."""
+"""Replica image transfers between nodes. Each batch of rows is sent as the payload of one bulk RPC."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.replicas.snapshot_receiver import STAGE_S, SnapshotReceiver
+from objstore.metadata.replicas.image_receiver import STAGE_S, ImageReceiver
 from objstore.metadata.sqlite.partition_rows import CopyId, Removal, Slice
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import PartitionId
@@ -34,18 +34,18 @@ _IS_STORED: Final = Codec[bool](
 )
 
 STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_IS_STORED)
-"""The RPC that sends a batch of rows of a partition snapshot to a replica, and returns whether the replica stored the batch.
+"""The RPC that sends a batch of rows of an image to a replica, and returns whether the replica stored the batch.
 
 A call with an empty payload starts a new transfer.
 """
 UNSTAGE: Final = BulkMethod[_Staging, bool]("replicas.unstage", STAGE_S, response=_IS_STORED)
-"""The RPC that removes outdated rows from a partition snapshot that is being received. Its payload is a `Removal`."""
+"""The RPC that removes outdated rows from a replica image that is being received. Its payload is a `Removal`."""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
-"""The RPC that returns the digest of the partition snapshot that a replica has received but not yet installed."""
+"""The RPC that returns the digest of the image that a replica has received but not yet installed."""
 
 
 class RemoteTarget:
-    """A `SnapshotReceiver` that forwards a partition snapshot to a replica on another node.
+    """An `ImageReceiver` that forwards an image to a replica on another node.
 
     Its methods block the calling thread while their RPCs run on the event loop `loop`.
     """
@@ -82,14 +82,14 @@ class RemoteTarget:
             return call.result(method.timeout_s + 1)[0]
         except TimeoutError:
             call.cancel()
-            raise DriveUnavailable("the snapshot's target replica does not respond") from None
+            raise DriveUnavailable("the image's target replica does not respond") from None
 
 
 class CopyService:
-    """RPC handlers that receive partition snapshots for the replicas on this node."""
+    """RPC handlers that receive replica images for the replicas on this node."""
 
-    def __init__(self, target_of: Callable[[ReplicaId], SnapshotReceiver | None]) -> None:
-        """`target_of` returns a replica's receiver of partition snapshots, or None if the replica is not in service here."""
+    def __init__(self, target_of: Callable[[ReplicaId], ImageReceiver | None]) -> None:
+        """`target_of` returns a replica's image receiver, or None if the replica is not in service here."""
         self._target_of = target_of
 
     def register(self, router: Router) -> None:
@@ -108,7 +108,7 @@ class CopyService:
     async def _digest(self, staging: _Staging, _payload: memoryview) -> tuple[bytes, tuple[()]]:
         return self._target(staging).digest(staging.partition), ()
 
-    def _target(self, staging: _Staging) -> SnapshotReceiver:
+    def _target(self, staging: _Staging) -> ImageReceiver:
         target = self._target_of(staging.replica)
         if target is None:
             raise DriveUnavailable("this store is out of service", drive=staging.replica)

@@ -1,6 +1,6 @@
 """The check, before a damaged catalog file is discarded, that each damaged partition has an intact replica elsewhere.
 
-A new file is filled from partition snapshots, and their transfer fails at any row with a bad checksum. So if a row is damaged in
+A new file is filled from replica images, and their transfer fails at any row with a bad checksum. So if a row is damaged in
 every replica, the damaged file stays in service, and the scrub repairs the row or marks it as lost.
 """
 

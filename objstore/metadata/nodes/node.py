@@ -22,7 +22,7 @@ from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.metadata.nodes.transport import NodeTransport
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.replicas.snapshot_receiver import LocalReceiver, SnapshotReceiver
+from objstore.metadata.replicas.image_receiver import ImageReceiver, LocalReceiver
 from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
@@ -91,6 +91,6 @@ class CatalogNode:
             await bootstrap_replicas(control, self._node_id, self.map.ring, self.host.stores)
             self.host.find_members()
 
-    def _local_target(self, replica: ReplicaId) -> SnapshotReceiver | None:
+    def _local_target(self, replica: ReplicaId) -> ImageReceiver | None:
         store = self.transport.store(replica)
         return None if store is None else LocalReceiver(store)

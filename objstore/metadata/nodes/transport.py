@@ -19,7 +19,7 @@ from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.copies import RemoteTarget
 from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.metadata.replicas.events import Deliver
-from objstore.metadata.replicas.snapshot_receiver import SnapshotReceiver
+from objstore.metadata.replicas.image_receiver import ImageReceiver
 from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
@@ -68,7 +68,7 @@ class NodeTransport(LocalTransport):
         elif not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._send_remote, target, messages)
 
-    def target(self, replica: ReplicaId) -> SnapshotReceiver | None:
+    def target(self, replica: ReplicaId) -> ImageReceiver | None:
         local = super().target(replica)
         node = self._remote_node_of(replica) if local is None else None
         return local if node is None else RemoteTarget(node, replica, self._loop)

@@ -7,7 +7,7 @@ from typing import Protocol, TypeAlias
 
 import msgspec
 
-from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
+from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, ReplicaImage
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.metadata.state_machine.commands import Command
@@ -20,6 +20,8 @@ __all__ = [
     "Deliver",
     "Event",
     "Force",
+    "ImageRead",
+    "ImageRoundSent",
     "InspectLogs",
     "Lead",
     "LeaderChanged",
@@ -34,8 +36,6 @@ __all__ = [
     "Resumed",
     "SentOnce",
     "Serving",
-    "SnapshotRead",
-    "SnapshotRoundSent",
     "Stage",
     "SteppedDown",
     "TransferLeadership",
@@ -120,7 +120,7 @@ class Bootstrap(msgspec.Struct, frozen=True):
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """A request to store one batch of rows of an incoming partition snapshot. The rows are staged, not yet installed.
+    """A request to store one batch of rows of an incoming replica image. The rows are staged, not yet installed.
 
     `piece` is the batch, or None to start a new transfer. `copy` identifies the transfer.
     """
@@ -132,18 +132,18 @@ class Stage(msgspec.Struct, frozen=True):
     """Called with True once the batch of rows is committed, or with False if its transfer was replaced or cannot begin yet."""
 
 
-class SnapshotRead(msgspec.Struct, frozen=True):
-    """Tells a leader that sending a partition snapshot to the follower `target` has ended. `snapshot` is None if it failed."""
+class ImageRead(msgspec.Struct, frozen=True):
+    """Tells a leader that sending a replica image to the follower `target` has ended. `image` is None if it failed."""
 
     partition: PartitionId
     target: ReplicaId
-    snapshot: Snapshot | None
+    image: ReplicaImage | None
     damage: Exception | None = None
-    """The read error, if sending the partition snapshot failed because the sender's catalog file is damaged or unreadable."""
+    """The read error, if sending the replica image failed because the sender's catalog file is damaged or unreadable."""
 
 
-class SnapshotRoundSent(msgspec.Struct, frozen=True):
-    """Tells the writer thread that a snapshot transfer to `target` has finished one round, and needs another."""
+class ImageRoundSent(msgspec.Struct, frozen=True):
+    """Tells the writer thread that an image transfer to `target` has finished one round, and needs another."""
 
     partition: PartitionId
     target: ReplicaId
@@ -159,7 +159,7 @@ class InspectLogs(msgspec.Struct, frozen=True):
 
 
 SentOnce: TypeAlias = (
-    Bootstrap | Force | InspectLogs | Rejoined | Resume | SnapshotRead | SnapshotRoundSent
+    Bootstrap | Force | InspectLogs | Rejoined | Resume | ImageRead | ImageRoundSent
 )
 """Events that are never resent. A replica store keeps them while its drive is full."""
 _Droppable: TypeAlias = Deliver | Lead | LeaderChanged | Reconcile | TransferLeadership | Stage
@@ -229,7 +229,7 @@ class Resumed(msgspec.Struct, frozen=True):
 
 
 class Unreadable(msgspec.Struct, frozen=True):
-    """Reports that a leader could not read a row while sending a partition snapshot, so another replica should take over."""
+    """Reports that a leader could not read a row while sending a replica image, so another replica should take over."""
 
     partition: PartitionId
     cause: Exception
@@ -264,5 +264,5 @@ class MachineOutput(Protocol):
         ...
 
     def copy(self, partition: PartitionId, target: ReplicaId) -> None:
-        """Start sending a snapshot of the partition to the `target` replica. A `SnapshotRead` event follows when that ends."""
+        """Start sending an image of the partition to the `target` replica. An `ImageRead` event follows when that ends."""
         ...

@@ -1,11 +1,11 @@
-"""Log retention on disk, so that lagging replicas can catch up without a snapshot of the partition.
+"""Log retention on disk, so that lagging replicas can catch up without an image of the partition.
 
 The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. It keeps them,
 up to a size limit, for three kinds of replica:
 
 * one that was recently offline, on all other replicas;
 * a follower that is slow or stalled, on the leader;
-* one that receives a snapshot, on the leader, from the log index of that snapshot on. If another replica may be the sender, the
+* one that receives an image, on the leader, from the log index of that image on. If another replica may be the sender, the
   leader does not know that index, and keeps the entries of the last minute.
 """
 
@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from objstore.consensus import EntriesWanted, ReplicaId
-from objstore.consensus.progress import SNAPSHOT
+from objstore.consensus.progress import IMAGE
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.replicas.partition import PartitionReplica
 from objstore.model.instant import Instant
@@ -26,16 +26,16 @@ from objstore.model.names import PartitionId
 __all__ = ["LogHistory"]
 
 RETAINED_BYTES_MAX: Final = 1024 * MIB
-"""The total size of the retained entries in one catalog file, above which they are kept only for the targets of snapshots.
+"""The total size of the retained entries in one catalog file, above which they are kept only for the targets of images.
 
-Those may use as much again, because without their entries the whole snapshot would be sent once more.
+Those may use as much again, because without their entries the whole image would be sent once more.
 """
 LOW_DRIVE_BYTES_MAX: Final = 16 * MIB
 """The same limit for a drive that is at its reserve."""
 SILENT_MS_MAX: Final = 600_000
 """How long a leader retains entries for a follower that does not respond."""
 RECENT_MS: Final = 60_000
-"""How long a leader retains entries for a follower that has not responded yet, or awaits a snapshot from another sender."""
+"""How long a leader retains entries for a follower that has not responded yet, or awaits an image from another sender."""
 
 
 class _Span(NamedTuple):
@@ -53,8 +53,8 @@ class LogHistory:
         self.retained_for: frozenset[ReplicaId] = frozenset()
         """The recently offline replicas for which log entries are retained. Other threads update it by assigning a new set."""
         self.is_drive_low = False
-        self.snapshot_indexes: dict[tuple[PartitionId, ReplicaId], int] = {}
-        """For each target of a snapshot transfer, the earliest log index at which that snapshot can end."""
+        self.image_indexes: dict[tuple[PartitionId, ReplicaId], int] = {}
+        """For each target of an image transfer, the earliest log index at which that image can end."""
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, deque[_Span]]] = {}
@@ -103,11 +103,11 @@ class LogHistory:
         if has_space and not self.retained_for.isdisjoint(peers):
             return False
         for peer, progress in replica.log.followers():
-            snapshot_index = self.snapshot_indexes.get((partition, peer))
+            image_index = self.image_indexes.get((partition, peer))
             is_responsive = progress.heard_at and now - progress.heard_at < SILENT_MS_MAX
-            if snapshot_index is not None:
-                is_needed = is_responsive and snapshot_index < last_index
-            elif progress.state is SNAPSHOT or not progress.heard_at:
+            if image_index is not None:
+                is_needed = is_responsive and image_index < last_index
+            elif progress.state is IMAGE or not progress.heard_at:
                 is_needed = has_space and is_recent
             else:
                 is_needed = has_space and is_responsive

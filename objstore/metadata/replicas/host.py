@@ -191,7 +191,7 @@ class ReplicaHost:
     def condemn(self, replica: ReplicaId) -> None:
         """Request that a drive's damaged catalog file be replaced.
 
-        Until the file is replaced, its replicas still vote. But they give up leadership, so that no partition snapshot is sent
+        Until the file is replaced, its replicas still vote. But they give up leadership, so that no replica image is sent
         from the damaged file.
         """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
@@ -386,7 +386,7 @@ class ReplicaHost:
         return counted._replace(
             leads={replica: led for replica, led in counted.leads.items() if replica in usable},
             unaligned=len(unaligned),
-            snapshot_rows=sum(store.copies.copied_rows for store in self.stores),
+            image_rows=sum(store.copies.copied_rows for store in self.stores),
             copy_problems=[text for store in self.stores for text in store.copies.problems()],
         )
 

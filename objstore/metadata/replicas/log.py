@@ -188,17 +188,17 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Write a partition log's pending changes: Raft snapshot metadata, truncation, new entries and the replica's vote.
+        """Write a partition log's pending changes: replica image metadata, truncation, new entries and the replica's vote.
 
-        If `ready` has a Raft snapshot, the caller must install that snapshot's rows first.
+        If `ready` has a replica image, the caller must install that image's rows first.
         """
-        snapshot = ready.snapshot
-        if snapshot is not None:
-            payload = encode_membership(snapshot.membership)
-            row = (partition, 0, "", snapshot.index, snapshot.index, snapshot.epoch, payload)
+        image = ready.image
+        if image is not None:
+            payload = encode_membership(image.membership)
+            row = (partition, 0, "", image.index, image.index, image.epoch, payload)
             hard = self._execute(_SELECT, (partition,)).fetchone()
             if hard is not None:
-                row = (partition, *hard[:2], snapshot.index, *row[4:])
+                row = (partition, *hard[:2], image.index, *row[4:])
             self._execute(_PUT, row)
             self._execute(_TRUNCATE, (partition, 0))
         elif ready.truncate_from:

@@ -9,12 +9,12 @@ them in one transaction. The machine has no thread or clock of its own, so tests
 
 Three optimizations go beyond the contract and are safe:
 
-* A leader sends appends before its own COMMIT, unless the `Ready` carries a vote, a truncation or a snapshot. Its own copy counts
+* A leader sends appends before its own COMMIT, unless the `Ready` carries a vote, a truncation or an image. Its own copy counts
   toward the quorum only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch
   again.
 * A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in a backlog
   (`PartitionReplica.behind`) until there are enough for one larger transaction or the file is idle, so rows that every entry
-  changes are written once. A replica applies everything before it leads or sends a Raft snapshot.
+  changes are written once. A replica applies everything before it leads or sends a replica image.
 * A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
   WAL, and the applied index is stored in the same transaction as the state. After a power failure, WAL recovery keeps a prefix,
   so a lost transaction is applied again from the log. No durable transaction can follow a lost one, because an fsync covers
@@ -35,12 +35,12 @@ from objstore.consensus import (
     PartitionLog,
     Ready,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
 )
-from objstore.consensus.messages import AppendRequest, InstallSnapshot
+from objstore.consensus.messages import AppendRequest, InstallImage
 from objstore.consensus.positions import LogPosition
-from objstore.consensus.progress import SNAPSHOT
+from objstore.consensus.progress import IMAGE
 from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.events import (
     Bootstrap,
@@ -49,6 +49,7 @@ from objstore.metadata.replicas.events import (
     Deliver,
     Event,
     Force,
+    ImageRead,
     InspectLogs,
     Lead,
     LeaderChanged,
@@ -61,7 +62,6 @@ from objstore.metadata.replicas.events import (
     Resume,
     Resumed,
     Serving,
-    SnapshotRead,
     Stage,
     SteppedDown,
     TransferLeadership,
@@ -69,6 +69,7 @@ from objstore.metadata.replicas.events import (
     Unreadable,
 )
 from objstore.metadata.replicas.history import LogHistory
+from objstore.metadata.replicas.image_installer import ImageInstaller
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
 from objstore.metadata.replicas.partition import (
     PartitionReplica,
@@ -78,7 +79,6 @@ from objstore.metadata.replicas.partition import (
 )
 from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.settled import SettledReplicas
-from objstore.metadata.replicas.snapshot_installer import SnapshotInstaller
 from objstore.metadata.replicas.transaction import Transaction
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.state import InlineIds
@@ -121,7 +121,7 @@ class ReplicaMachine:
         self.history = LogHistory(replica, self._log)
         inline_ids = InlineIds(connection)
         self._applier = EntryApplier(connection, self._log, inline_ids, permit)
-        self.installer = SnapshotInstaller(connection, self._log, inline_ids, permit)
+        self.installer = ImageInstaller(connection, self._log, inline_ids, permit)
         self._replicas: dict[PartitionId, PartitionReplica] = {}
         self._damaged: dict[PartitionId, str] = {}
         self._dirty: dict[PartitionId, None] = {}
@@ -155,7 +155,7 @@ class ReplicaMachine:
             Resume: self._on_resume,
             Bootstrap: lambda event, _now: self._bootstraps.append(event),
             Stage: lambda event, _now: self._staging.append(event),
-            SnapshotRead: self._on_snapshot_read,
+            ImageRead: self._on_image_read,
             InspectLogs: lambda event, _now: event.inspect(self.replicas()),
         }
 
@@ -180,10 +180,10 @@ class ReplicaMachine:
         """Return the in-memory consensus log of each partition replica that has been loaded, for inspection."""
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
-    def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return the metadata for a Raft snapshot of a partition. None if its replica is not loaded or has an apply backlog."""
+    def image_point(self, partition: PartitionId) -> ReplicaImage | None:
+        """Return the metadata for an image of a partition. None if its replica is not loaded or has an apply backlog."""
         replica = self._replicas.get(partition)
-        return None if replica is None or replica.behind else replica.log.snapshot_point()
+        return None if replica is None or replica.behind else replica.log.image_point()
 
     def position(self, partition: PartitionId, *, is_running: bool) -> LogPosition | None:
         replica = self._replicas.get(partition)
@@ -196,7 +196,7 @@ class ReplicaMachine:
         return None if replica is None else replica.log
 
     def has_cleanup(self, now: Instant) -> bool:
-        """Return whether `clean_up` has work: obsolete log entries, or the rows of a received Raft snapshot."""
+        """Return whether `clean_up` has work: obsolete log entries, or the rows of a received replica image."""
         return self.installer.has_cleanup(now) or self.history.has_surplus(now)
 
     @property
@@ -249,7 +249,7 @@ class ReplicaMachine:
         self.catch_up()
 
     def clean_up(self, now: Instant) -> None:
-        """Delete one batch of obsolete log entries, and do one step of `SnapshotInstaller`. Raises the same errors as `work`."""
+        """Delete one batch of obsolete log entries, and do one step of `ImageInstaller`. Raises the same errors as `work`."""
         try:
             with self._full_errors:
                 self._transaction.begin(is_synced=bool(self.installer.installing))
@@ -263,13 +263,13 @@ class ReplicaMachine:
             self._acknowledge_install(*installed, now)
 
     def _acknowledge_install(
-        self, partition: PartitionId, snapshot: Snapshot, now: Instant
+        self, partition: PartitionId, image: ReplicaImage, now: Instant
     ) -> None:
-        """Reload a replica that has installed a snapshot in steps, and let it respond to the leader's request at last."""
-        self._outlet.report(Reconfigured(partition, snapshot.membership))
+        """Reload a replica that has installed an image in steps, and let it respond to the leader's request at last."""
+        self._outlet.report(Reconfigured(partition, image.membership))
         if replica := self._replica(partition):
             log = replica.log
-            log.receive(InstallSnapshot(log.leader, self.replica, log.epoch, snapshot), now)
+            log.receive(InstallImage(log.leader, self.replica, log.epoch, image), now)
             self._mark_dirty(replica)
 
     def _propose(self, now: Instant) -> None:
@@ -298,9 +298,7 @@ class ReplicaMachine:
             ready = replica.log.next_ready()
             if ready is None:
                 self.settled.update(replica)
-            elif ready.snapshot and self.installer.defer(
-                partition, ready.snapshot, ready.hard_state
-            ):
+            elif ready.image and self.installer.defer(partition, ready.image, ready.hard_state):
                 self._unload(partition)
             else:
                 if ready.must_persist:
@@ -315,7 +313,7 @@ class ReplicaMachine:
     def _choose_to_apply(self) -> None:
         """Select the replicas that apply their committed log entries in the next transaction.
 
-        A follower waits until its backlog is large. A leader applies at once, as does a replica that must send a Raft snapshot.
+        A follower waits until its backlog is large. A leader applies at once, as does a replica that must send a replica image.
         """
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
             self._applying.update(self._lagging)
@@ -323,7 +321,7 @@ class ReplicaMachine:
         for replica, ready in self._readies:
             if replica.behind and (
                 replica.log.role is not Role.FOLLOWER
-                or ready.snapshots_wanted
+                or ready.images_wanted
                 or replica.is_far_behind(self._backlog_scale)
             ):
                 self._applying[replica.partition] = replica
@@ -361,15 +359,15 @@ class ReplicaMachine:
         for found in self._bootstraps:
             self._log.bootstrap(found.memberships)
         for replica, ready in self._readies:
-            if ready.snapshot is not None:
-                self.installer.install(replica.partition, ready.snapshot)
+            if ready.image is not None:
+                self.installer.install(replica.partition, ready.image)
                 replica.applier = None
             self._log.persist(replica.partition, ready)
         for replica in self._applying.values():
             self._applier.apply(replica)
             if replica.is_compaction_due:
                 self.history.compact(replica, now)
-        # Stage after installing, so that a new transfer cannot overwrite a snapshot that is about to be installed.
+        # Stage after installing, so that a new transfer cannot overwrite an image that is about to be installed.
         for stage in self._staging:
             self.installer.store(stage, now)
         self._transaction.commit()
@@ -434,7 +432,7 @@ class ReplicaMachine:
         self._on_reads(replica, ready)
         if ready.transfer_to:
             self._outlet.report(TransferReady(partition, log.epoch, ready.transfer_to))
-        for target in ready.snapshots_wanted:
+        for target in ready.images_wanted:
             self._outlet.copy(partition, target)
         self.history.send(replica, ready.entries_wanted, now)
         self._mark_dirty(replica)
@@ -484,7 +482,7 @@ class ReplicaMachine:
     def _on_deliver(self, event: Deliver, now: Instant) -> None:
         for partition, message in event.messages:
             replica = self._replica(partition)
-            if replica is None or self._is_stale_snapshot(partition, message):
+            if replica is None or self._is_stale_image(partition, message):
                 continue
             try:
                 replica.log.receive(message, now)
@@ -493,12 +491,12 @@ class ReplicaMachine:
                 continue
             self._mark_dirty(replica)
 
-    def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
-        """Return whether a message asks to install a Raft snapshot whose rows are missing. If so, the caller drops the message.
+    def _is_stale_image(self, partition: PartitionId, message: Message) -> bool:
+        """Return whether a message asks to install a replica image whose rows are missing. If so, the caller drops the message.
 
         The rows arrive before the message, so they are missing if a newer transfer has replaced them in between.
         """
-        return isinstance(message, InstallSnapshot) and not self.installer.has_staged(
+        return isinstance(message, InstallImage) and not self.installer.has_staged(
             partition, message.snapshot.index
         )
 
@@ -548,8 +546,8 @@ class ReplicaMachine:
     def _on_transfer(self, event: TransferLeadership, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         progress = None if replica is None else dict(replica.log.followers()).get(event.target)
-        # A target that awaits a snapshot cannot catch up in time, and the attempt would block writes.
-        if replica is None or (progress is not None and progress.state is SNAPSHOT):
+        # A target that awaits an image cannot catch up in time, and the attempt would block writes.
+        if replica is None or (progress is not None and progress.state is IMAGE):
             return
         if replica.log.transfer_leadership(event.target, now) is None:
             self._mark_dirty(replica)
@@ -560,27 +558,27 @@ class ReplicaMachine:
             replica.log.peer_restarted(event.replica, now)
             self._mark_dirty(replica)
 
-    def _on_snapshot_read(self, event: SnapshotRead, now: Instant) -> None:
+    def _on_image_read(self, event: ImageRead, now: Instant) -> None:
         if event.damage is not None:
             self._outlet.report(Unreadable(event.partition, event.damage))
         replica = self._replicas.get(event.partition)
         if replica is None:
             return
         epoch, leader = self.promises.get(event.partition, (Epoch(0), self.replica))
-        if event.snapshot is None:
-            replica.log.report_snapshot_failed(event.target, now)
+        if event.image is None:
+            replica.log.report_image_failed(event.target, now)
         elif leader not in {self.replica, event.target}:
-            # A snapshot is committed state, so a former leader can deliver it for the current one, which gets the response.
-            request = InstallSnapshot(leader, event.target, epoch, event.snapshot)
+            # An image is committed state, so a former leader can deliver it for the current one, which gets the response.
+            request = InstallImage(leader, event.target, epoch, event.image)
             self._outlet.send(event.partition, request)
         else:
-            replica.log.send_snapshot(event.target, event.snapshot, now)
+            replica.log.send_image(event.target, event.image, now)
         self._mark_dirty(replica)
 
     # --- replicas
 
     def _replica(self, partition: PartitionId) -> PartitionReplica | None:
-        """Return the replica of a partition, opening it if necessary, or None if it is damaged or is installing a snapshot."""
+        """Return the replica of a partition, opening it if necessary, or None if it is damaged or is installing an image."""
         replica = self._replicas.get(partition)
         if (
             replica is not None

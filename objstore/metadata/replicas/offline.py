@@ -9,7 +9,7 @@ from objstore.consensus import ReplicaId
 __all__ = ["OfflineReplicas"]
 
 RETAIN_S: Final = 3_600.0
-"""How long the other replicas retain log entries for an offline replica. After that, it needs a Raft snapshot to catch up."""
+"""How long the other replicas retain log entries for an offline replica. After that, it needs a replica image to catch up."""
 CATCH_UP_S: Final = 600.0
 """How long log entries are still retained for a replica after it is back online, so that it can catch up."""
 

@@ -68,8 +68,8 @@ The on-disk log is also due after every `COMPACT_EVERY` compactions of the in-me
 """
 RETAINED_BYTES: Final = 64 * 1024
 """How many bytes of applied entries each partition log keeps in memory for lagging followers. 256 logs keep 16 MiB in all."""
-SNAPSHOT_MS: Final = 15_000
-"""How long a leader waits for a follower to acknowledge a Raft snapshot before it retries.
+IMAGE_MS: Final = 15_000
+"""How long a leader waits for a follower to acknowledge a replica image before it retries.
 
 A retry does not restart a transfer that is still running.
 """
@@ -84,7 +84,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
         retained_bytes=RETAINED_BYTES,
         has_history=True,
         expects_rollback=True,
-        snapshot_ms=SNAPSHOT_MS,
+        image_ms=IMAGE_MS,
         transfer_ms=TRANSFER_MS,
     )
 
@@ -166,7 +166,7 @@ class PartitionReplica:
 
     def note(self, ready: Ready) -> None:
         """Queue the newly committed log entries in `ready` for applying, and record how far the log may be compacted."""
-        if ready.snapshot is not None:
+        if ready.image is not None:
             self.behind.clear()
             self.behind_bytes = self.compact_to = self.compactions = 0
         if ready.committed:

@@ -27,7 +27,7 @@ class ReplicaStatistics(NamedTuple):
     """The number of partitions with a serving leader and a majority of voters online. Voters on full drives count as online."""
     unaligned: int = 0
     """The number of partitions whose replicas differ from those that the metadata ring assigns."""
-    snapshot_rows: int = 0
+    image_rows: int = 0
     copy_problems: Sequence[str] = ()
     """One text for each replica copy from this node that repeats or makes no progress."""
 

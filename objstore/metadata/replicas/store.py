@@ -27,7 +27,7 @@ from typing import Final, TypeVar, cast
 
 import apsw
 
-from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
+from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, ReplicaImage
 from objstore.consensus.positions import LogPosition
 from objstore.metadata.batching import CommitBatching
 from objstore.metadata.commit_signals import signal_commits
@@ -35,16 +35,16 @@ from objstore.metadata.replicas.events import (
     Bootstrap,
     Event,
     Force,
+    ImageRead,
+    ImageRoundSent,
     InspectLogs,
     Proposal,
     Report,
     SentOnce,
-    SnapshotRead,
-    SnapshotRoundSent,
 )
+from objstore.metadata.replicas.image_sender import ImageSender
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
-from objstore.metadata.replicas.snapshot_sender import SnapshotSender
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
@@ -83,7 +83,7 @@ FULL_WAIT_S: Final = 5.0
 CLEANUP_S: Final = 0.1
 """How often a writer thread that is never idle does one step of cleanup."""
 COPY_WAL_BYTES: Final = 64 * MIB
-"""The size of the WAL from which snapshot transfers wait for each other between their rounds, so that it can be reset."""
+"""The size of the WAL from which image transfers wait for each other between their rounds, so that it can be reset."""
 
 _Future = asyncio.Future[CommandResult]
 
@@ -133,8 +133,8 @@ class ReplicaStore:
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
         self.reader = CatalogReader(path)
-        self.copies = SnapshotSender(
-            self, transport, RowChanges(self._connection), self._machine.history.snapshot_indexes
+        self.copies = ImageSender(
+            self, transport, RowChanges(self._connection), self._machine.history.image_indexes
         )
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._deferred: list[Event] = []
@@ -151,7 +151,7 @@ class ReplicaStore:
         self._failure: Exception | None = None
         self._is_closing = False
         self._cleanup_at = 0.0
-        """The earliest time to retry a cleanup (deleting old log entries and Raft snapshot rows) that failed on a full drive."""
+        """The earliest time to retry a cleanup (deleting old log entries and replica image rows) that failed on a full drive."""
         self._cleaned_at = 0.0
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
         self._results: list[tuple[object, Answer]] = []
@@ -400,18 +400,18 @@ class ReplicaStore:
     def copy(self, partition: PartitionId, target: ReplicaId) -> None:
         self.copies.request(partition, target)
 
-    # --- SnapshotSource, called on the writer thread
+    # --- ImageSource, called on the writer thread
 
     def log_of(self, partition: PartitionId) -> PartitionLog | None:
         return self._machine.log_of(partition)
 
-    def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
+    def image_point(self, partition: PartitionId) -> ReplicaImage | None:
         self._machine.catch_up(partition)
         self._work(_now())
-        return self._machine.snapshot_point(partition)
+        return self._machine.image_point(partition)
 
-    def cancel_snapshot(self, partition: PartitionId, target: ReplicaId) -> None:
-        self._machine.take(SnapshotRead(partition, target, None), _now())
+    def cancel_image(self, partition: PartitionId, target: ReplicaId) -> None:
+        self._machine.take(ImageRead(partition, target, None), _now())
 
     def shrink_wal(self, *, can_reset: bool) -> bool:
         is_large = self.stats.wal_bytes > COPY_WAL_BYTES
@@ -451,9 +451,9 @@ class ReplicaStore:
             now = _now()
             self.busy_since = monotonic()
             for event in events:
-                if isinstance(event, SnapshotRead | SnapshotRoundSent):
+                if isinstance(event, ImageRead | ImageRoundSent):
                     self.copies.round_ended(event)
-                if not isinstance(event, SnapshotRoundSent):
+                if not isinstance(event, ImageRoundSent):
                     machine.take(event, now)
             machine.handle_timers(now)
             self._work(now)

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 
 from objstore.consensus import Message, ReplicaId
 from objstore.metadata.replicas.events import Deliver
-from objstore.metadata.replicas.snapshot_receiver import (
+from objstore.metadata.replicas.image_receiver import (
+    ImageReceiver,
     LocalReceiver,
-    SnapshotReceiver,
     StagingStore,
 )
 from objstore.model.names import PartitionId
@@ -41,8 +41,8 @@ class LocalTransport:
     def store(self, replica: ReplicaId) -> StagingStore | None:
         return self._stores.get(replica)
 
-    def target(self, replica: ReplicaId) -> SnapshotReceiver | None:
-        """Return the object through which Raft snapshots are sent to a replica, or None if the replica is unreachable."""
+    def target(self, replica: ReplicaId) -> ImageReceiver | None:
+        """Return the object through which images are sent to a replica, or None if the replica is unreachable."""
         store = self.store(replica)
         return None if store is None else LocalReceiver(store)
 

@@ -1,6 +1,6 @@
 """The encoding of the columns `is_open` and `versioning` of a bucket partition.
 
-The columns of a table are part of the Raft snapshot format, which older nodes must read during a rolling upgrade. The extra state
+The columns of a table are part of the replica image format, which older nodes must read during a rolling upgrade. The extra state
 of a multi-partition bucket is therefore encoded in two existing columns instead of new ones. Single-partition buckets never use
 the extra values.
 

@@ -1,4 +1,4 @@
-"""Reading the rows of one partition in batches (`Slice`), for Raft snapshots, backups and digests.
+"""Reading the rows of one partition in batches (`Slice`), for replica images, backups and digests.
 
 An empty table yields no batch. The batches therefore depend only on the rows, not on the format version of the file.
 """
@@ -39,15 +39,15 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""The maximum number of rows in one batch of a Raft snapshot: 32 MiB with the largest inline objects, and usually far less."""
+"""The maximum number of rows in one batch of a replica image: 32 MiB with the largest inline objects, and usually far less."""
 _BEFORE_ALL: Final = -(2**63)
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
-"""The ID of a Raft snapshot transfer: the sending replica's ID, and a serial number that is unique in the sender's process."""
+"""The ID of a replica image transfer: the sending replica's ID, and a serial number that is unique in the sender's process."""
 
 
 class Slice(NamedTuple):
-    """A batch of rows from one table in a partition's Raft snapshot. `bucket_id` is empty if the table is not kept per bucket."""
+    """A batch of rows from one table in a partition's image. `bucket_id` is empty if the table is not kept per bucket."""
 
     table: str
     bucket_id: bytes
@@ -177,7 +177,7 @@ def _versions_after(connection: apsw.Connection, shard: int, key: bytes, after: 
 
 
 def verify(piece: Slice) -> None:
-    """Raise `CorruptRecord` if a row in this batch of a Raft snapshot fails its checksum, so that damage is never copied."""
+    """Raise `CorruptRecord` if a row in this batch of a replica image fails its checksum, so that damage is never copied."""
     table = TABLES[piece.table]
     if table.columns[-1] == "record":
         for row in piece.rows:
@@ -202,7 +202,7 @@ def digest_of(connection: apsw.Connection, partition: int) -> bytes:
 
 
 class SliceDigest:
-    """Computes the digest of a partition's Raft snapshot incrementally, one batch of rows at a time."""
+    """Computes the digest of a partition's image incrementally, one batch of rows at a time."""
 
     def __init__(self) -> None:
         self._hash = xxhash.xxh3_128()

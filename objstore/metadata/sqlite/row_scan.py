@@ -99,7 +99,7 @@ def _page(
 
 
 def _current_scope(verifier: RowVerifier, scope: Scope) -> Scope | None:
-    """Follow a bucket that a Raft snapshot has given another row ID since the last page. Return None if it was deleted."""
+    """Follow a bucket that a replica image has given another row ID since the last page. Return None if it was deleted."""
     bucket_id, expected = scope.bucket_id, (verifier.partition, scope.bucket_id)
     if not bucket_id or verifier.execute(_BUCKET_OF_ROW, (scope.owner,)).get == expected:
         return scope

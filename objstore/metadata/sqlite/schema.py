@@ -1,8 +1,8 @@
 """The schema of `catalog.sqlite`, in SQLAlchemy Core. `docs/formats/catalog.md` describes the columns.
 
 Importing SQLAlchemy takes 250 ms, so a server reads files that are generated from this module: the SQL that creates the tables,
-and `tables.json`, from which Raft snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes
-these files, and a test keeps them current. The order of tables and columns is part of the Raft snapshot format.
+and `tables.json`, from which replica images take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes
+these files, and a test keeps them current. The order of tables and columns is part of the replica image format.
 """
 
 from __future__ import annotations
@@ -231,7 +231,7 @@ SETTINGS: Final = Table(
     info={"format": SETTINGS_FORMAT},
 )
 
-# It has no `partition` column, because installing a Raft snapshot would have to rewrite that in every row.
+# It has no `partition` column, because installing a replica image would have to rewrite that in every row.
 DUE: Final = _clustered(
     "due",
     _integer("shard"),
@@ -362,7 +362,7 @@ def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
 def generated_files() -> dict[Path, str]:
     """Return the content of each file that is generated from the schema: the SQL scripts, and `tables.json`.
 
-    `tables.json` lists only the tables that the Raft snapshot of a partition copies.
+    `tables.json` lists only the tables that the replica image of a partition copies.
     """
     tables = [
         json.dumps(

@@ -34,7 +34,7 @@ anything acknowledged), and none of the core's own assertions fails.
 
 States are compared in full, never by hash.
 
-**Not covered**: snapshots and compaction, promotion or removal of a member, several proposals in one Ready, and messages that
+**Not covered**: images and compaction, promotion or removal of a member, several proposals in one Ready, and messages that
 arrive while a Ready is outstanding. Random schedules cover all of these.
 """
 

@@ -125,7 +125,7 @@ class Cluster:
             window_entries=limits.window_entries,
             apply_entries_max=limits.apply_entries_max,
             resend_ms=limits.resend_ms,
-            snapshot_ms=400,
+            image_ms=400,
             transfer_ms=300,
             state_hash_every=limits.state_hash_every,
         )

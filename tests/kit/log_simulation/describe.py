@@ -19,11 +19,11 @@ from objstore.consensus.messages import (
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     Message,
     PromiseReply,
     PromiseRequest,
-    Snapshot,
+    ReplicaImage,
     StateHash,
 )
 from objstore.consensus.quorum import majority_index
@@ -115,9 +115,9 @@ def describe_progress(log: PartitionLog) -> str:
     return "\n".join(lines) or "no followers"
 
 
-def _describe_snapshot(snapshot: Snapshot) -> str:
-    members = describe_membership(snapshot.membership)
-    return f"upto {snapshot.epoch}/{snapshot.index} members={members}"
+def _describe_image(image: ReplicaImage) -> str:
+    members = describe_membership(image.membership)
+    return f"upto {image.epoch}/{image.index} members={members}"
 
 
 def _describe_promise_reply(message: PromiseReply) -> str:
@@ -128,7 +128,7 @@ def _describe_promise_reply(message: PromiseReply) -> str:
 def _describe_fetch_reply(message: FetchReply) -> str:
     place = f"{message.previous_epoch}/{message.previous_index}"
     if message.snapshot_follows:
-        return "snapshot follows"
+        return "image follows"
     if not message.matched:
         return f"try after={place}"
     return f"after={place} {describe_entries(message.entries)}"
@@ -154,7 +154,7 @@ _DETAILS: dict[type[object], Callable[..., str]] = {
     FetchReply: _describe_fetch_reply,
     AppendRequest: _describe_append,
     AppendReply: _describe_append_reply,
-    InstallSnapshot: lambda message: _describe_snapshot(message.snapshot),
+    InstallImage: lambda message: _describe_image(message.snapshot),
     EpochRefused: lambda message: f"promised to {message.leader}",
     StateHash: lambda message: f"index={message.index} digest={message.digest.hex()}",
 }
@@ -172,14 +172,14 @@ def describe_ready(ready: Ready) -> str:
     hard, soft = ready.hard_state, ready.soft_state
     lines = [
         hard and f"promise epoch={hard.epoch} leader={hard.leader}",
-        ready.snapshot and f"install {_describe_snapshot(ready.snapshot)}",
+        ready.image and f"install {_describe_image(ready.image)}",
         ready.truncate_from and f"truncate from {ready.truncate_from}",
         ready.entries and f"append {describe_entries(ready.entries)}",
         *(f"send {describe_message(message)}" for message in ready.messages),
         ready.committed and f"apply {describe_entries(ready.committed)}",
         *(f"read {read.context} at {read.index}" for read in ready.reads),
         *(f"read {context} dropped" for context in ready.reads_dropped),
-        *(f"snapshot wanted by {target}" for target in ready.snapshots_wanted),
+        *(f"image wanted by {target}" for target in ready.images_wanted),
         *(f"entries after {w.after} wanted by {w.target}" for w in ready.entries_wanted),
         ready.compact_to and f"compact to {ready.compact_to}",
         ready.transfer_to and f"hand over to {ready.transfer_to}",

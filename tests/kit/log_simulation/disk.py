@@ -101,12 +101,12 @@ class Disk:
         """Recovery finds that the checksum of the first of these is wrong: none of it has happened."""
 
     def _fold(self, ready: Ready) -> None:
-        if ready.snapshot is not None:
-            snapshot = ready.snapshot
+        if ready.image is not None:
+            image = ready.image
             self.entries.clear()
-            self.compacted = (snapshot.index, snapshot.epoch)
-            self.applied, self.membership = snapshot.index, snapshot.membership
-            self.machine = snapshot.data  # type: ignore[assignment]
+            self.compacted = (image.index, image.epoch)
+            self.applied, self.membership = image.index, image.membership
+            self.machine = image.data  # type: ignore[assignment]
         if ready.truncate_from:
             del self.entries[ready.truncate_from - self.compacted[0] - 1 :]
         if ready.entries:
@@ -146,13 +146,13 @@ class Disk:
 
     def epoch_before(self, ready: Ready) -> int:
         """Return the epoch of the durable entry behind which the Ready's entries go."""
-        if ready.snapshot is not None:
-            return ready.snapshot.epoch
+        if ready.image is not None:
+            return ready.image.epoch
         offset = ready.entries[0].index - 1 - self.compacted[0]
         return self.entries[offset - 1].epoch if offset > 0 else self.compacted[1]
 
     def holds(self, entry: Entry) -> bool:
-        """Tell whether the entry is durable here, as itself or in the state of a snapshot."""
+        """Tell whether the entry is durable here, as itself or in the state of an image."""
         offset = entry.index - self.compacted[0]
         if offset <= 0:
             return True

@@ -34,7 +34,7 @@ class KeepingDisk(Disk):
 
     def _fold(self, ready: Ready) -> None:
         super()._fold(ready)
-        if ready.snapshot is not None:
+        if ready.image is not None:
             self.before, self.history = self.compacted, []
 
     def _fold_applied(self, transaction: Applied) -> None:

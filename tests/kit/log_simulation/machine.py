@@ -146,5 +146,5 @@ class KeyValueMachine:
         return twin
 
     def restored(self) -> KeyValueMachine:
-        """Return what a restart finds on the disk, and another replica in a snapshot."""
+        """Return what a restart finds on the disk, and another replica in an image."""
         return self

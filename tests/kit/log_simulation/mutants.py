@@ -21,8 +21,8 @@ from objstore.consensus import (
     ReadState,
     Ready,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
 )
 from objstore.consensus.messages import Addressed, AppendRequest, Epoch, FetchReply
 from objstore.consensus.quorum import majority_size
@@ -368,7 +368,7 @@ class ReadsWaitForNobody(PartitionLog):
         """Do nothing; the log then asks for a Ready for ever."""
 
 
-# --- rule 7: membership and snapshots -----------------------------------------------------------------------
+# --- rule 7: membership and images -----------------------------------------------------------------------
 
 
 @_mutant("rule 7", budget=5_000)
@@ -398,21 +398,21 @@ class IgnoresFetchedMemberships(PartitionLog):
 
 
 @_mutant("rule 7", budget=2_000)
-class SnapshotsLackMembership(PartitionLog):
-    """A snapshot carries the first membership that the replica knows."""
+class ImagesLackMembership(PartitionLog):
+    """An image carries the first membership that the replica knows."""
 
-    def snapshot_point(self, data: object = None) -> Snapshot:
-        point = super().snapshot_point(data)
+    def image_point(self, data: object = None) -> ReplicaImage:
+        point = super().image_point(data)
         kept = Membership(point.membership.voters[:1] or point.membership.voters)
-        return Snapshot(point.index, point.epoch, kept, data)
+        return ReplicaImage(point.index, point.epoch, kept, data)
 
 
 @_mutant("rule 7", budget=2_000)
-class SnapshotsKeepTheTail(PartitionLog):
-    """A snapshot is not compared with the log: state jumps, whatever was committed before."""
+class ImagesKeepTheTail(PartitionLog):
+    """An image is not compared with the log: state jumps, whatever was committed before."""
 
-    def _restore(self, snapshot: Snapshot) -> None:
-        super()._restore(Snapshot(snapshot.index, self._epoch, snapshot.membership, snapshot.data))
+    def _restore(self, image: ReplicaImage) -> None:
+        super()._restore(ReplicaImage(image.index, self._epoch, image.membership, image.data))
 
 
 @_mutant("trap T2", budget=2_000)
@@ -456,7 +456,7 @@ class ForgetsOpIds(KeyValueMachine):
 
 
 @_mutant("trap T7", budget=2_000)
-class SnapshotsLackOpIds(KeyValueMachine):
+class ImagesLackOpIds(KeyValueMachine):
     """The answers of op-ids are not part of what is copied."""
 
     def restored(self) -> KeyValueMachine:

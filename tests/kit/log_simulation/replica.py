@@ -20,7 +20,7 @@ from objstore.consensus import (
     PartitionLog,
     Ready,
     ReplicaId,
-    Snapshot,
+    ReplicaImage,
     decode_membership,
 )
 from objstore.consensus.messages import MEMBERSHIP, AppendRequest
@@ -364,8 +364,8 @@ class SimReplica:
             self._network.send(ready.messages)
         if self.crash_point is not None and self._crashes_at(CrashPoint.BEFORE_APPLY):
             return
-        if ready.snapshot is not None:
-            self._install(ready.snapshot)
+        if ready.image is not None:
+            self._install(ready.image)
         if ready.committed or ready.compact_to:
             self.apply(ready)
         if self.crash_point is not None and self._crashes_at(CrashPoint.BEFORE_ADVANCE):
@@ -376,13 +376,13 @@ class SimReplica:
             raise Violation("state hash", f"{self.name} was told of another digest")
         if self._reads or ready.reads or ready.reads_dropped:
             self._answer_reads(ready)
-        if ready.transfer_to or ready.snapshots_wanted:
+        if ready.transfer_to or ready.images_wanted:
             self._serve(ready)
 
-    def _install(self, snapshot: Snapshot) -> None:
-        self.machine = snapshot.data.restored()  # type: ignore[attr-defined]
-        self.applied, self.membership = snapshot.index, snapshot.membership
-        self.checkers.hashed(self.name, snapshot.index, self.machine.digest)
+    def _install(self, image: ReplicaImage) -> None:
+        self.machine = image.data.restored()  # type: ignore[attr-defined]
+        self.applied, self.membership = image.index, image.membership
+        self.checkers.hashed(self.name, image.index, self.machine.digest)
 
     # --- applying and answering -----------------------------------------------------------------------
 
@@ -450,10 +450,10 @@ class SimReplica:
     def _serve(self, ready: Ready) -> None:
         if ready.transfer_to:
             self.cluster.control.hand_over(ready.transfer_to)
-        for target in ready.snapshots_wanted:
-            snapshot = self.log.snapshot_point(self.machine)
-            if snapshot.index == self.applied:
-                self.log.send_snapshot(target, snapshot, self.now())
+        for target in ready.images_wanted:
+            image = self.log.image_point(self.machine)
+            if image.index == self.applied:
+                self.log.send_image(target, image, self.now())
 
     # --- time -----------------------------------------------------------------------------------------
 

@@ -83,10 +83,10 @@ class _Store:
         )
 
     def persist(self, ready: Ready) -> None:
-        if ready.snapshot is not None:
+        if ready.image is not None:
             self.entries.clear()
-            self.compacted = (ready.snapshot.index, ready.snapshot.epoch)
-            self.applied, self.membership = ready.snapshot.index, ready.snapshot.membership
+            self.compacted = (ready.image.index, ready.image.epoch)
+            self.applied, self.membership = ready.image.index, ready.image.membership
         if ready.truncate_from:
             self.entries = {i: e for i, e in self.entries.items() if i < ready.truncate_from}
         self.entries |= {entry.index: entry for entry in ready.entries}
@@ -168,8 +168,8 @@ class Stage:
         self.network += [m for m in ready.messages if not {m.source, m.target} & {*self.cut_off}]
         store.apply(ready)
         store.log.advance(ready)
-        for target in ready.snapshots_wanted:
-            store.log.send_snapshot(target, store.log.snapshot_point(), self.now)
+        for target in ready.images_wanted:
+            store.log.send_image(target, store.log.image_point(), self.now)
         return describe_ready(ready)
 
     def _do_persist(self, name: str) -> str:

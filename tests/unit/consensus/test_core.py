@@ -121,7 +121,7 @@ def test_single_replica_restarts_from_its_applied_index():
     assert log.become_leader(Epoch(5), NOW) is None
     ready = run(log)
     assert [(entry.epoch, entry.index) for entry in ready.committed] == [(5, 71)]
-    assert log.snapshot_point("data").epoch == 5
+    assert log.image_point("data").epoch == 5
 
 
 @pytest.mark.parametrize("size", [1, 64])

@@ -14,8 +14,8 @@ from objstore.consensus import (
     Membership,
     PartitionLog,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
     encode_membership,
 )
 from objstore.consensus.messages import (
@@ -24,7 +24,7 @@ from objstore.consensus.messages import (
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     PromiseRequest,
     StateHash,
@@ -126,7 +126,7 @@ def test_replica_without_stored_state_refuses_to_vote():
         PromiseRequest(C, B, Epoch(2)),
         append(entries(2), epoch=2, source=C),
         FetchRequest(C, B, Epoch(2), 0, 0),
-        InstallSnapshot(C, B, Epoch(2), Snapshot(9, 2, ALL)),
+        InstallImage(C, B, Epoch(2), ReplicaImage(9, 2, ALL)),
     ],
     ids=lambda message: type(message).__name__,
 )
@@ -242,43 +242,43 @@ def test_append_that_repeats_committed_entries_adds_only_the_new_ones():
     assert ask(log, append(entries(1))).messages == [ack(3, commit=3)]
 
 
-def test_snapshot_replaces_log_and_state():
+def test_image_replaces_log_and_state():
     """Rule 7."""
     log = follower(1, 1)
-    ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(9, 2, ALL, "bytes")))
-    assert ready.snapshot == Snapshot(9, 2, ALL, "bytes")
+    ready = ask(log, InstallImage(A, B, Epoch(3), ReplicaImage(9, 2, ALL, "bytes")))
+    assert ready.image == ReplicaImage(9, 2, ALL, "bytes")
     assert ready.messages == [ack(9, commit=9)]
     assert (log.last_index, log.applied_index, log.last_epoch) == (9, 9, 2)
-    assert log.snapshot_point().index == 9
+    assert log.image_point().index == 9
 
 
-def test_snapshot_below_the_commit_index_is_ignored():
+def test_image_below_the_commit_index_is_ignored():
     log = follower(1, 1, 1, commit=3)
     run(log)
-    ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(2, 1, ALL)))
-    assert ready.snapshot is None
+    ready = ask(log, InstallImage(A, B, Epoch(3), ReplicaImage(2, 1, ALL)))
+    assert ready.image is None
     assert ready.messages == [ack(3, commit=3)]
 
 
-def test_snapshot_of_entries_already_in_the_log_only_advances_the_commit_index():
-    ready = ask(follower(1, 1, 1), InstallSnapshot(A, B, Epoch(3), Snapshot(2, 1, ALL)))
-    assert ready.snapshot is None
+def test_image_of_entries_already_in_the_log_only_advances_the_commit_index():
+    ready = ask(follower(1, 1, 1), InstallImage(A, B, Epoch(3), ReplicaImage(2, 1, ALL)))
+    assert ready.image is None
     assert [entry.index for entry in ready.committed] == [1, 2]
 
 
 @pytest.mark.parametrize(("index", "epoch"), [(1, 1), (2, 1), (2, 2)])
-def test_stale_snapshot_is_acknowledged_with_the_commit_index(index, epoch):
+def test_stale_image_is_acknowledged_with_the_commit_index(index, epoch):
     """State never moves back, and the leader continues from the reported index (rule 7)."""
     log = follower(1, 1, 1, promised=3, commit=2)
-    ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(index, epoch, ALL)))
-    assert ready.snapshot is None
+    ready = ask(log, InstallImage(A, B, Epoch(3), ReplicaImage(index, epoch, ALL)))
+    assert ready.image is None
     assert ready.messages == [ack(2, commit=2)]
     assert log.last_index == 3
 
 
-def test_snapshot_from_a_second_leader_of_the_epoch_is_ignored():
+def test_image_from_a_second_leader_of_the_epoch_is_ignored():
     log = follower(promised=3)
-    ready = ask(log, InstallSnapshot(C, B, Epoch(3), Snapshot(2, 1, ALL)))
+    ready = ask(log, InstallImage(C, B, Epoch(3), ReplicaImage(2, 1, ALL)))
     assert ready.messages == []
     assert log.last_index == 0
 
@@ -307,7 +307,7 @@ def test_entry_request_from_a_candidate_with_a_divergent_log_gets_an_index_to_re
     assert ready.messages == [FetchReply(B, A, Epoch(3), False, 1, 1)]
 
 
-def test_candidate_that_requests_compacted_entries_gets_a_snapshot():
+def test_candidate_that_requests_compacted_entries_gets_an_image():
     """Rule 7."""
     state = LogState(
         hard_state=HardState(Epoch(3), A, 0),
@@ -317,7 +317,7 @@ def test_candidate_that_requests_compacted_entries_gets_a_snapshot():
         membership=ALL,
     )
     ready = ask(PartitionLog(LogConfig(replica=B), state), FetchRequest(A, B, Epoch(3), 2, 1))
-    assert ready.snapshots_wanted == [A]
+    assert ready.images_wanted == [A]
     assert ready.messages[0].snapshot_follows
 
 

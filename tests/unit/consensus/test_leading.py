@@ -16,13 +16,13 @@ from objstore.consensus import (
     PartitionLog,
     ReadState,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
 )
 from objstore.consensus.messages import (
     AppendReply,
     EpochRefused,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     StateHash,
 )
@@ -239,7 +239,7 @@ def test_lagging_follower_that_responds_is_not_treated_as_unresponsive():
             if index > 0:
                 answer = AppendReply(voter, A, Epoch(9), True, index, 0, 0, 0)
                 log.receive(answer, Instant(now + 50))
-        assert not run(log).snapshots_wanted
+        assert not run(log).images_wanted
     assert dict(log.followers())[C].state is ProgressState.REPLICATE
 
 
@@ -329,7 +329,7 @@ def test_read_above_the_pending_limit_returns_slow_down():
     assert log.request_read(3, NOW) == SlowDown()
 
 
-# --- rule 7: membership and snapshots ---------------------------------------------------------------------
+# --- rule 7: membership and images ---------------------------------------------------------------------
 
 
 def change(log, kind, replica):
@@ -428,16 +428,16 @@ def behind_compaction(**config):
     return log
 
 
-def test_follower_behind_the_compaction_point_gets_a_snapshot():
+def test_follower_behind_the_compaction_point_gets_an_image():
     """The driver creates it, the log sends its metadata, and entries follow (rule 7)."""
     log = behind_compaction()
     ready = run(log)
-    assert ready.snapshots_wanted == [C]
+    assert ready.images_wanted == [C]
     assert not sent(ready, C)
-    snapshot = log.snapshot_point("handle")
-    log.send_snapshot(C, snapshot, NOW)
+    image = log.image_point("handle")
+    log.send_image(C, image, NOW)
     assert run(log).messages == [
-        InstallSnapshot(A, C, Epoch(9), Snapshot(12, 9, log.membership, "handle"))
+        InstallImage(A, C, Epoch(9), ReplicaImage(12, 9, log.membership, "handle"))
     ]
     log.propose([b"z"], NOW)
     assert not sent(run(log), C)
@@ -454,27 +454,27 @@ def test_leader_resends_from_the_followers_commit_index_if_their_logs_diverge_be
     assert [(each.target, each.after) for each in run(log).entries_wanted] == [(C, 3)]
 
 
-def test_former_leader_does_not_send_a_snapshot_that_it_prepared_before_stepping_down():
+def test_former_leader_does_not_send_an_image_that_it_prepared_before_stepping_down():
     """Its target would otherwise promise the epoch to the wrong replica (rule 1)."""
     log = behind_compaction()
     run(log)
     log.receive(EpochRefused(B, A, Epoch(12), B), NOW)
-    log.send_snapshot(C, log.snapshot_point(), NOW)
+    log.send_image(C, log.image_point(), NOW)
     ready = run(log)
     assert ready.messages == []
-    assert ready.trace[-1].event == "snapshot_dropped"
+    assert ready.trace[-1].event == "image_dropped"
 
 
-def test_voter_sends_a_snapshot_to_the_candidate_it_voted_for():
+def test_voter_sends_an_image_to_the_candidate_it_voted_for():
     """The source of a takeover is not a leader (rule 2)."""
     state = LogState(hard_state=HardState(Epoch(5), B, 0), membership=Membership((A, B)))
     log = PartitionLog(LogConfig(replica=A), state)
-    log.send_snapshot(B, log.snapshot_point(), NOW)
-    assert run(log).messages == [InstallSnapshot(A, B, Epoch(5), Snapshot(0, 0, state.membership))]
+    log.send_image(B, log.image_point(), NOW)
+    assert run(log).messages == [InstallImage(A, B, Epoch(5), ReplicaImage(0, 0, state.membership))]
 
 
 def test_entries_kept_for_lagging_followers_are_dropped_at_the_byte_limit():
-    """Beyond it, a slow follower gets a snapshot, so that the leader does not run out of memory."""
+    """Beyond it, a slow follower gets an image, so that the leader does not run out of memory."""
     log = leader(retained_entries=2, inflight_bytes_max=100)
     for _ in range(4):
         log.propose([b"x" * 50], NOW)
@@ -484,19 +484,19 @@ def test_entries_kept_for_lagging_followers_are_dropped_at_the_byte_limit():
     assert held_entries(log)[0].index == 4
 
 
-def test_failed_or_timed_out_snapshot_is_requested_again():
+def test_failed_or_timed_out_image_is_requested_again():
     log = behind_compaction()
     run(log)
-    log.report_snapshot_failed(B, NOW)
-    log.report_snapshot_failed(C, NOW)
-    assert run(log).snapshots_wanted == [C]
-    late = Instant(NOW + log.config.snapshot_ms)
+    log.report_image_failed(B, NOW)
+    log.report_image_failed(C, NOW)
+    assert run(log).images_wanted == [C]
+    late = Instant(NOW + log.config.image_ms)
     log.handle_timer(late)
-    assert run(log).snapshots_wanted == [C]
+    assert run(log).images_wanted == [C]
 
 
 def test_leader_keeps_entries_in_memory_that_responsive_followers_still_need():
-    """A merely slower follower must not be forced into a snapshot."""
+    """A merely slower follower must not be forced into an image."""
     log = leader(retained_entries=2, voters=(A, B, C))
     log.propose([b"x"] * 20, NOW)
     run(log)

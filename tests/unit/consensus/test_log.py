@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from objstore.consensus import Entry, Membership, Snapshot
+from objstore.consensus import Entry, Membership, ReplicaImage
 from objstore.consensus.log import ReplicaLog
 from objstore.model.errors import InvariantError
 
@@ -85,16 +85,16 @@ def test_compaction_of_unpersisted_entries_raises():
         log.compact_to(2)
 
 
-def test_restore_from_a_snapshot_discards_all_entries():
+def test_restore_from_an_image_discards_all_entries():
     log = log_of(1, 1)
     log.append(entries(1, first=3))
-    log.restore(Snapshot(9, 4, Membership()))
+    log.restore(ReplicaImage(9, 4, Membership()))
     assert (log.last_index, log.last_epoch, log.size_bytes) == (9, 4, 0)
     assert not log.has_unemitted
 
 
 def test_conflict_search_returns_none_if_it_reaches_compacted_entries():
-    """The follower then needs a snapshot; a guessed index would be probed forever."""
+    """The follower then needs an image; a guessed index would be probed forever."""
     log = log_of(5, 5, compacted=(3, 4))
     assert log.find_conflict(index=9, epoch=4) == (3, 4)
     assert log.find_conflict(index=9, epoch=3) is None

@@ -5,14 +5,14 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from objstore.consensus import Entry, EntryKind, Epoch, Membership, Message, ReplicaId, Snapshot
+from objstore.consensus import Entry, EntryKind, Epoch, Membership, Message, ReplicaId, ReplicaImage
 from objstore.consensus.messages import (
     AppendReply,
     AppendRequest,
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     PromiseRequest,
     StateHash,
@@ -33,7 +33,7 @@ ENTRIES = (Entry(2, 7, b"x"), Entry(3, 8, b"", EntryKind.NO_OP))
         FetchReply(*HEAD, True, 6, 2, ENTRIES),
         AppendRequest(*HEAD, 6, 2, 5, 1, ENTRIES),
         AppendReply(*HEAD, False, 6, 2, 1, 5),
-        InstallSnapshot(*HEAD, Snapshot(9, 3, Membership((A, B)), "file-1")),
+        InstallImage(*HEAD, ReplicaImage(9, 3, Membership((A, B)), "file-1")),
         EpochRefused(*HEAD, B),
         StateHash(*HEAD, 10, b"digest"),
     ],

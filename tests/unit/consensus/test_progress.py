@@ -34,23 +34,23 @@ def test_acknowledged_probe_lets_the_leader_pipeline_entries():
     assert (progress.state, progress.next) == (ProgressState.PROBE, 6)
 
 
-def test_leader_sends_no_entries_until_the_follower_acknowledges_its_snapshot():
+def test_leader_sends_no_entries_until_the_follower_acknowledges_its_image():
     """Replies to older messages must not resume replication."""
     progress = Progress(next_index=5)
-    progress.needs_snapshot(index=40, deadline=Instant(9))
+    progress.needs_image(index=40, deadline=Instant(9))
     progress.rejected(probe_next=2)
     progress.timed_out()
     assert progress.accepted(3)
-    assert (progress.state, progress.capacity(10)) == (ProgressState.SNAPSHOT, 0)
+    assert (progress.state, progress.capacity(10)) == (ProgressState.IMAGE, 0)
     assert progress.accepted(41)
     assert (progress.state, progress.next) == (ProgressState.REPLICATE, 42)
 
 
-def test_leader_probes_the_follower_after_a_snapshot_transfer_ends():
+def test_leader_probes_the_follower_after_an_image_transfer_ends():
     progress = Progress(next_index=5)
     progress.accepted(3)
-    progress.needs_snapshot(index=40, deadline=Instant(9))
-    progress.end_snapshot()
+    progress.needs_image(index=40, deadline=Instant(9))
+    progress.end_image()
     assert (progress.state, progress.next, progress.capacity(10)) == (ProgressState.PROBE, 4, 1)
 
 
@@ -59,7 +59,7 @@ steps = st.one_of(
     st.tuples(st.just("rejected"), st.integers(1, 20)),
     st.tuples(st.just("timed_out"), st.just(0)),
     st.tuples(st.just("sent"), st.integers(0, 3)),
-    st.tuples(st.just("end_snapshot"), st.just(0)),
+    st.tuples(st.just("end_image"), st.just(0)),
 )
 
 

@@ -13,7 +13,7 @@ from objstore.consensus import (
     Membership,
     Ready,
     ReplicaId,
-    Snapshot,
+    ReplicaImage,
 )
 
 A, B = ReplicaId("a@1"), ReplicaId("b@1")
@@ -25,7 +25,7 @@ A, B = ReplicaId("a@1"), ReplicaId("b@1")
         (Ready(), False),
         (Ready(committed=[Entry(1, 1)]), False),
         (Ready(hard_state=HardState(Epoch(1))), True),
-        (Ready(snapshot=Snapshot(1, 1, Membership())), True),
+        (Ready(image=ReplicaImage(1, 1, Membership())), True),
         (Ready(truncate_from=3), True),
         (Ready(entries=[Entry(1, 1)]), True),
     ],
@@ -40,11 +40,11 @@ def test_ready_must_be_persisted_only_if_it_changes_durable_state(ready, expecte
     [
         (Ready(entries=[Entry(1, 1)]), True),
         (Ready(hard_state=HardState(Epoch(1)), entries=[Entry(1, 1)]), False),
-        (Ready(snapshot=Snapshot(1, 1, Membership())), False),
+        (Ready(image=ReplicaImage(1, 1, Membership())), False),
         (Ready(truncate_from=1, entries=[Entry(1, 1)]), False),
     ],
 )
-def test_appends_may_be_sent_before_fsync_only_if_no_vote_snapshot_or_truncation_awaits_that_fsync(
+def test_appends_may_be_sent_before_fsync_only_if_no_vote_image_or_truncation_awaits_that_fsync(
     ready, expected
 ):
     """They must not refer to a promise or truncation that is not durable yet."""

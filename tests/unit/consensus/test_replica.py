@@ -14,7 +14,7 @@ from objstore.consensus import (
     Membership,
     PartitionLog,
     ReplicaId,
-    Snapshot,
+    ReplicaImage,
     encode_membership,
 )
 from objstore.consensus.replica import ReplicaState
@@ -32,14 +32,14 @@ def replica(**state):
 
 
 def test_startup_uses_the_latest_membership_in_the_log():
-    """That holds even if it is uncommitted. Snapshots carry the applied membership (rule 7)."""
+    """That holds even if it is uncommitted. Images carry the applied membership (rule 7)."""
     loaded = replica(
         applied=1,
         membership=Membership((A, B)),
         entries=[Entry(1, 1), membership_entry(2, A, B, C), Entry(1, 3)],
     )
     assert loaded.membership == Membership((A, B, C))
-    assert loaded.snapshot_point() == Snapshot(1, 1, Membership((A, B)))
+    assert loaded.image_point() == ReplicaImage(1, 1, Membership((A, B)))
     assert loaded.is_replicated
 
 
@@ -62,9 +62,9 @@ def test_commit_beyond_the_log_raises():
         replica()._commit_to(1)
 
 
-def test_restore_from_an_old_snapshot_raises():
+def test_restore_from_an_old_image_raises():
     with pytest.raises(InvariantError, match="take anything back"):
-        replica(applied=1, entries=[Entry(1, 1)])._restore(Snapshot(1, 1, Membership()))
+        replica(applied=1, entries=[Entry(1, 1)])._restore(ReplicaImage(1, 1, Membership()))
 
 
 def test_old_memberships_are_dropped_from_memory_once_a_newer_one_is_applied():

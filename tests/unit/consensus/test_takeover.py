@@ -14,8 +14,8 @@ from objstore.consensus import (
     Membership,
     PartitionLog,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
     encode_membership,
 )
 from objstore.consensus.messages import (
@@ -23,7 +23,7 @@ from objstore.consensus.messages import (
     EpochRefused,
     FetchReply,
     FetchRequest,
-    InstallSnapshot,
+    InstallImage,
     PromiseReply,
     PromiseRequest,
 )
@@ -140,21 +140,21 @@ def test_candidate_ignores_fetched_entries_that_do_not_fit_its_log():
     assert log.last_index == 2
 
 
-def test_candidate_continues_fetching_entries_after_installing_a_snapshot():
+def test_candidate_continues_fetching_entries_after_installing_an_image():
     """The candidate may be behind the source's compaction point (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 20), NOW)
     run(log)
     log.receive(FetchReply(B, A, Epoch(9), False, 1, 1, snapshot_follows=True), NOW)
-    assert log.next_deadline() == NOW + log.config.snapshot_ms
-    snapshot = Snapshot(19, 3, Membership((A, B, C)))
-    log.receive(InstallSnapshot(B, A, Epoch(9), snapshot), NOW)
+    assert log.next_deadline() == NOW + log.config.image_ms
+    image = ReplicaImage(19, 3, Membership((A, B, C)))
+    log.receive(InstallImage(B, A, Epoch(9), image), NOW)
     ready = run(log)
-    assert ready.snapshot == snapshot
+    assert ready.image == image
     assert ready.messages == [FetchRequest(A, B, Epoch(9), 19, 3)]
     log.receive(FetchReply(B, A, Epoch(9), True, 19, 3, tuple(entries(3, first=20))), NOW)
     assert log.role is Role.LEADER
-    log.receive(InstallSnapshot(B, A, Epoch(9), Snapshot(20, 3, snapshot.membership)), NOW)
+    log.receive(InstallImage(B, A, Epoch(9), ReplicaImage(20, 3, image.membership)), NOW)
     assert log.commit_index == 19
 
 

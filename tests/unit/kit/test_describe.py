@@ -15,8 +15,8 @@ from objstore.consensus import (
     ReadState,
     Ready,
     ReplicaId,
+    ReplicaImage,
     Role,
-    Snapshot,
     SoftState,
 )
 from objstore.consensus.messages import FetchReply, StateHash
@@ -66,18 +66,18 @@ def test_rare_messages():
     """Those that no script shows."""
     head = (A, B, Epoch(3))
     follows = describe_message(FetchReply(*head, False, 1, 1, snapshot_follows=True))
-    assert follows == "a->b FetchReply epoch=3 snapshot follows"
+    assert follows == "a->b FetchReply epoch=3 image follows"
     assert describe_message(StateHash(*head, 10, b"\x01")).endswith("index=10 digest=01")
 
 
 def test_a_ready_with_everything():
     """One line per part, in the order of the contract."""
     ready = Ready(
-        snapshot=Snapshot(9, 2, Membership((A,), (B,))),
+        image=ReplicaImage(9, 2, Membership((A,), (B,))),
         truncate_from=10,
         reads=[ReadState("r", 9)],
         reads_dropped=["s"],
-        snapshots_wanted=[C],
+        images_wanted=[C],
         compact_to=4,
         transfer_to=B,
         soft_state=SoftState(Role.FOLLOWER, ReplicaId(""), Epoch(3)),
@@ -87,7 +87,7 @@ def test_a_ready_with_everything():
         "truncate from 10",
         "read r at 9",
         "read s dropped",
-        "snapshot wanted by c",
+        "image wanted by c",
         "compact to 4",
         "hand over to b",
         "now follower, leader=unknown",

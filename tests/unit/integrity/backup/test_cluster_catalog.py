@@ -1,4 +1,4 @@
-"""Merging partition snapshots that show different steps of a bucket operation."""
+"""Merging replica images that show different steps of a bucket operation."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ def bucket_partition(versioning, *, is_open=1):
     return Slice("shards", BUCKET.bucket_id, [(is_open, versioning, 0, 0, 0, 0, 0, 0)])
 
 
-def merged(path, *snapshots, unfinished=()):
+def merged(path, *images, unfinished=()):
     """Return the buckets that are kept, and the state of their partitions."""
     with closing(CatalogCopy(path)) as catalog:
-        for partition, slices in zip(PARTITIONS, snapshots, strict=True):
+        for partition, slices in zip(PARTITIONS, images, strict=True):
             catalog.begin(partition)
             catalog.add(partition, slices)
             catalog.install(partition)
@@ -44,7 +44,7 @@ def test_a_bucket_that_lacks_a_partition_is_removed(tmp_path):
     assert merged(tmp_path / "catalog", [bucket_partition("Enabled/1")], []) == (set(), [])
 
 
-def test_an_unfinished_snapshot_leaves_the_previous_one(tmp_path):
+def test_an_unfinished_image_leaves_the_previous_one(tmp_path):
     old, new = [bucket_partition("Enabled/1")], [bucket_partition("Suspended/2")]
     _, rows = merged(tmp_path / "catalog", old, old, unfinished=new)
     assert rows == [(1, "Enabled/1")] * 2

@@ -99,7 +99,7 @@ def test_a_command_is_not_repeated_after_a_suspend(tmp_path, monkeypatch):
 
 
 def test_restarted_node_catches_up_from_the_log(tmp_path):
-    """A reboot delays clients briefly and needs no snapshot."""
+    """A reboot delays clients briefly and needs no image."""
 
     async def scenario(group, kit):
         written = {}
@@ -161,7 +161,7 @@ def test_isolated_leader_serves_no_request(tmp_path):
 
 
 def test_ring_change_moves_replicas_and_leaders_to_the_new_node(tmp_path):
-    """The cluster keeps running while the new node receives snapshots."""
+    """The cluster keeps running while the new node receives images."""
 
     async def scenario(group, kit):
         catalog = group.nodes[1].catalog

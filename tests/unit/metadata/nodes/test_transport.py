@@ -1,4 +1,4 @@
-"""Transport of consensus messages and snapshots between nodes."""
+"""Transport of consensus messages and images between nodes."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from objstore.consensus.messages import AppendRequest
 from objstore.metadata.nodes import copies
 from objstore.metadata.nodes.copies import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import NodeTransport
-from objstore.metadata.replicas import snapshot_receiver
+from objstore.metadata.replicas import image_receiver
+from objstore.metadata.replicas.image_receiver import LocalReceiver
 from objstore.metadata.replicas.partition import encode_commands, read_entry
-from objstore.metadata.replicas.snapshot_receiver import LocalReceiver
 from objstore.metadata.sqlite.partition_rows import Slice
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.fakes.router_client import RouterClient, router_with
@@ -52,12 +52,12 @@ def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
     asyncio.run(scenario())
 
 
-def test_snapshot_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored(
+def test_image_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored(
     monkeypatch,
 ):
     """The sender continues only when the slice is in the remote node's file."""
     monkeypatch.setattr(copies.STAGE, "timeout_s", 300.0)
-    monkeypatch.setattr(snapshot_receiver, "STAGE_S", 300.0)
+    monkeypatch.setattr(image_receiver, "STAGE_S", 300.0)
 
     async def scenario():
         store = Store()

@@ -8,7 +8,7 @@ import apsw
 import pytest
 
 from objstore.consensus import Entry, Epoch, HardState, Membership, Ready, ReplicaId
-from objstore.consensus.progress import PROBE, SNAPSHOT
+from objstore.consensus.progress import IMAGE, PROBE
 from objstore.metadata.replicas import history, log
 from objstore.metadata.replicas.history import LogHistory
 from objstore.metadata.replicas.log import ReplicaLog
@@ -73,17 +73,17 @@ def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("follower", "snapshot_index", "bytes_max", "expected"),
+    ("follower", "image_index", "bytes_max", "expected"),
     [
         ((PROBE, 2, NOW), None, 1_000, 0),
         ((PROBE, 8, NOW), None, 1_000, 8),
         ((PROBE, 2, 1), None, 1_000, 8),
         ((PROBE, 0, 0), None, 1_000, 0),
         ((PROBE, 2, NOW), None, 99, 8),
-        ((SNAPSHOT, 0, NOW), None, 1_000, 0),
-        ((SNAPSHOT, 0, NOW), 5, 99, 0),
-        ((SNAPSHOT, 0, NOW), 8, 1_000, 8),
-        ((SNAPSHOT, 0, NOW), 5, 49, 8),
+        ((IMAGE, 0, NOW), None, 1_000, 0),
+        ((IMAGE, 0, NOW), 5, 99, 0),
+        ((IMAGE, 0, NOW), 8, 1_000, 8),
+        ((IMAGE, 0, NOW), 5, 49, 8),
     ],
     ids=[
         "slow",
@@ -98,22 +98,22 @@ def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
     ],
 )
 def test_leader_retains_the_entries_that_a_follower_will_need(
-    kept, monkeypatch, follower, snapshot_index, bytes_max, expected
+    kept, monkeypatch, follower, image_index, bytes_max, expected
 ):
     monkeypatch.setattr(history, "RETAINED_BYTES_MAX", bytes_max)
     tables, replica = kept
     progress = SimpleNamespace(state=follower[0], match=follower[1], heard_at=follower[2])
     replica.log.followers = lambda: [(B, progress)]
     kept_log = LogHistory(A, tables)
-    if snapshot_index is not None:
-        kept_log.snapshot_indexes[P, B] = snapshot_index
+    if image_index is not None:
+        kept_log.image_indexes[P, B] = image_index
     kept_log.compact(replica, NOW)
     assert first_held(tables) == expected
 
 
-def test_leader_retains_only_recent_entries_for_a_snapshot_from_another_sender(kept):
+def test_leader_retains_only_recent_entries_for_an_image_from_another_sender(kept):
     tables, replica = kept
-    replica.log.followers = lambda: [(B, SimpleNamespace(state=SNAPSHOT, match=0, heard_at=NOW))]
+    replica.log.followers = lambda: [(B, SimpleNamespace(state=IMAGE, match=0, heard_at=NOW))]
     kept_log = LogHistory(A, tables)
     kept_log.compact(replica, NOW)
     assert not kept_log.has_surplus(NOW + history.RECENT_MS - 1)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId, Snapshot
-from objstore.consensus.messages import AppendReply, AppendRequest, InstallSnapshot
-from objstore.metadata.replicas import snapshot_installer
+from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId, ReplicaImage
+from objstore.consensus.messages import AppendReply, AppendRequest, InstallImage
+from objstore.metadata.replicas import image_installer
 from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Stage
 from objstore.metadata.replicas.machine import ReplicaMachine
-from objstore.metadata.sqlite import snapshot_stage
+from objstore.metadata.sqlite import image_stage
 from objstore.metadata.sqlite.file import open_catalog_writer
+from objstore.metadata.sqlite.image_stage import staged
 from objstore.metadata.sqlite.partition_rows import Slice
-from objstore.metadata.sqlite.snapshot_stage import staged
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 
@@ -86,48 +86,46 @@ def stage(connection, index):
     )
 
 
-def test_snapshot_newer_than_the_applied_index_replaces_the_partition_rows(
+def test_image_newer_than_the_applied_index_replaces_the_partition_rows(
     machine, effects, connection
 ):
-    """Rule 7: a follower that lacks compacted entries continues after the snapshot."""
+    """Rule 7: a follower that lacks compacted entries continues after the image."""
     stage(connection, 5)
-    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
+    deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(5, 1, ALL)))
     assert cursor_of(connection) == 5
     assert effects.sent[-1] == AppendReply(B, A, Epoch(1), True, 5, 0, 0, 5)
     assert [report.membership for report in effects.reports] == [ALL]
 
 
-def test_snapshot_older_than_the_applied_index_is_not_installed(machine, effects, connection):
+def test_image_older_than_the_applied_index_is_not_installed(machine, effects, connection):
     """Rule 7: applied state never goes back."""
     stage(connection, 2)
-    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(2, 1, ALL)))
+    deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(2, 1, ALL)))
     assert cursor_of(connection) == 3
     assert effects.sent[-1] == AppendReply(B, A, Epoch(1), True, 3, 0, 0, 3)
     assert effects.reports == []
 
 
-def test_snapshot_message_that_does_not_match_the_staged_rows_is_dropped(
-    machine, effects, connection
-):
+def test_image_message_that_does_not_match_the_staged_rows_is_dropped(machine, effects, connection):
     """Installing those rows would skip or repeat entries."""
     stage(connection, 6)
     sent = list(effects.sent)
-    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
+    deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(5, 1, ALL)))
     assert cursor_of(connection) == 3
     assert effects.sent == sent
     assert machine.replicas()[PARTITION].last_index == 3
 
 
-def test_replica_stops_as_damaged_if_told_to_install_a_snapshot_older_than_its_applied_state(
+def test_replica_stops_as_damaged_if_told_to_install_an_image_older_than_its_applied_state(
     machine, effects, connection
 ):
     """The applied index in the file is authoritative, even against the in-memory log."""
     stage(connection, 5)
     connection.execute("UPDATE partitions SET applied=9 WHERE partition=?", (PARTITION,))
-    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
+    deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(5, 1, ALL)))
     assert cursor_of(connection) == 9
     assert effects.reports == [
-        Damaged(PARTITION, "the snapshot to install is older than the replica")
+        Damaged(PARTITION, "the replica image to install is older than the replica")
     ]
     assert PARTITION not in machine.replicas()
 
@@ -169,8 +167,8 @@ def keys_of(connection):
     ).get
 
 
-def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connection):
-    """An old and a new leader may both send a snapshot, and their rows must not be mixed."""
+def test_newer_image_transfer_replaces_the_older_one(machine, effects, connection):
+    """An old and a new leader may both send an image, and their rows must not be mixed."""
     first = Copy(machine, A, 0)
     first.send(shard(2), objects(b"a"))
     second = Copy(machine, C, 0)
@@ -179,14 +177,14 @@ def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connec
     second.send(objects(b"a", b"b"), end_of_copy(5))
     assert first.answers == [True, True, True, False, False]
     assert second.answers == [True] * 4
-    deliver(machine, InstallSnapshot(C, B, Epoch(2), Snapshot(5, 1, ALL)))
+    deliver(machine, InstallImage(C, B, Epoch(2), ReplicaImage(5, 1, ALL)))
     assert (cursor_of(connection), keys_of(connection)) == (5, "a,b")
     first.send(objects(b"c"))
     assert first.answers[-1] is False
     assert connection.execute("SELECT count(*) FROM objects").get == 2
 
 
-def test_cleanup_of_old_snapshot_rows_keeps_those_of_a_new_transfer(machine, effects, connection):
+def test_cleanup_of_old_image_rows_keeps_those_of_a_new_transfer(machine, effects, connection):
     Copy(machine, A, 0).send(shard(1), objects(b"left"))
     again = ReplicaMachine(connection, B, effects)
     assert again.has_cleanup(NOW)
@@ -194,18 +192,18 @@ def test_cleanup_of_old_snapshot_rows_keeps_those_of_a_new_transfer(machine, eff
     copy.send(shard(1), objects(b"a"), end_of_copy(5))
     while again.has_cleanup(NOW):
         again.clean_up(NOW)
-    deliver(again, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
+    deliver(again, InstallImage(A, B, Epoch(1), ReplicaImage(5, 1, ALL)))
     assert (cursor_of(connection), keys_of(connection)) == (5, "a")
 
 
-def test_snapshot_can_be_installed_while_rows_replaced_by_the_previous_one_await_deletion(
+def test_image_can_be_installed_while_rows_replaced_by_the_previous_one_await_deletion(
     machine, effects, connection
 ):
-    """A busy store may have no idle time between two snapshots."""
+    """A busy store may have no idle time between two images."""
     for index in (5, 9, 13):
         copy = Copy(machine, A, index)
         copy.send(shard(1), objects(b"%d" % index), end_of_copy(index))
-        deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(index, 1, ALL)))
+        deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(index, 1, ALL)))
     assert {report.membership for report in effects.reports} == {ALL}
     assert (cursor_of(connection), keys_of(connection)) == (13, "13")
     while machine.has_cleanup(NOW):
@@ -229,12 +227,12 @@ def test_installation_of_long_queues_takes_small_steps_and_continues_after_a_res
 ):
     """Until the last step, the replica responds to nobody, and the file shows its old objects and log index."""
     Copy(machine, A, 0).send(shard(1), objects(b"old"), garbage(range(40)), end_of_copy(4))
-    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(4, 1, ALL)))
-    monkeypatch.setattr(snapshot_installer, "QUEUE_ROWS_MAX", 8)
-    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 1)
+    deliver(machine, InstallImage(A, B, Epoch(1), ReplicaImage(4, 1, ALL)))
+    monkeypatch.setattr(image_installer, "QUEUE_ROWS_MAX", 8)
+    monkeypatch.setattr(image_stage, "PURGED_ROWS", 1)
     Copy(machine, A, 1).send(shard(1), objects(b"new"), garbage(range(20, 70)), end_of_copy(9))
     effects.sent.clear()
-    deliver(machine, InstallSnapshot(C, B, Epoch(2), Snapshot(9, 2, ALL)))
+    deliver(machine, InstallImage(C, B, Epoch(2), ReplicaImage(9, 2, ALL)))
     for step in range(100):
         if step == steps_before_restart:
             machine = ReplicaMachine(connection, B, effects)
@@ -258,7 +256,7 @@ def test_installation_of_long_queues_takes_small_steps_and_continues_after_a_res
 def test_transfer_waits_until_the_rows_of_an_abandoned_one_are_deleted_in_steps(
     machine, connection, monkeypatch
 ):
-    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 1)
+    monkeypatch.setattr(image_stage, "PURGED_ROWS", 1)
     Copy(machine, A, 0).send(shard(30), objects(*(b"%d" % number for number in range(30))))
     assert Copy(machine, C, 0).answers == [False]
     assert 0 < connection.execute("SELECT count(*) FROM objects").get < 30
@@ -270,8 +268,8 @@ def test_transfer_waits_until_the_rows_of_an_abandoned_one_are_deleted_in_steps(
 def test_rows_of_a_transfer_are_deleted_when_its_sender_stays_silent(machine, connection):
     copy = Copy(machine, A, 0)
     copy.send(shard(2), objects(b"a"))
-    assert not machine.has_cleanup(NOW + snapshot_installer.ABANDONED_MS)
-    later = NOW + snapshot_installer.ABANDONED_MS + 1
+    assert not machine.has_cleanup(NOW + image_installer.ABANDONED_MS)
+    later = NOW + image_installer.ABANDONED_MS + 1
     while machine.has_cleanup(later):
         machine.clean_up(later)
     copy.send(objects(b"b"))

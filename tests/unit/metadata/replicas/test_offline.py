@@ -6,7 +6,7 @@ from objstore.metadata.replicas.offline import CATCH_UP_S, RETAIN_S, OfflineRepl
 
 
 def test_log_retention_for_an_offline_replica_ends_after_an_hour_or_soon_after_it_returns():
-    """Too long would fill the drives. Too short would make every reboot need a full snapshot."""
+    """Too long would fill the drives. Too short would make every reboot need a full image."""
     absence = OfflineReplicas()
     absence.record_return("never away", 0.0)
     assert absence.retained_for(0.0) == frozenset()

@@ -99,10 +99,10 @@ def test_follower_acknowledges_an_entry_before_applying_it(follower):
     follower.append(no_ops(1, 3), after=0, commit=3)
     assert follower.effects.sent[-1] == AppendReply(B, A, FIRST, True, 3, 0, 0, 3)
     assert (follower.stored, follower.cursor) == (3, 0)
-    assert follower.machine.snapshot_point(PARTITION) is None
+    assert follower.machine.image_point(PARTITION) is None
     follower.catch_up()
     assert follower.cursor == 3
-    assert follower.machine.snapshot_point(PARTITION).index == 3
+    assert follower.machine.image_point(PARTITION).index == 3
 
 
 def test_backlog_of_committed_but_unapplied_entries_is_bounded(follower):

@@ -18,7 +18,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas import host as replica_host
-from objstore.metadata.replicas.events import Bootstrap, Rejoined, SnapshotRead
+from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.machine import ReplicaMachine
@@ -264,7 +264,7 @@ def test_full_drive_loses_no_data_and_recovers(tmp_path, drive, whose):
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_path, drive):
+def test_full_drive_delays_a_bootstrap_and_the_end_of_an_image_transfer(tmp_path, drive):
     """Neither event is repeated. A transfer whose end is lost would keep its slot until the store is reopened."""
 
     async def scenario(group, client):
@@ -274,7 +274,7 @@ def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_pa
         drive.full.add(store.replica)
         await client.put(b"key", b"x")
         await until(lambda: store.is_full)
-        store.post(SnapshotRead(PARTITION, other, None))
+        store.post(ImageRead(PARTITION, other, None))
         is_durable = threading.Event()
         store.post(Bootstrap({}, is_durable.set))
         await until(lambda: not store.queued)
@@ -538,8 +538,8 @@ def test_committed_writes_survive_a_restart(tmp_path):
 
 
 @pytest.mark.system
-def test_replacement_for_a_lost_replica_is_filled_from_a_snapshot(tmp_path):
-    """The snapshot is sent in slices and verified. The new replica is promoted before the old one is removed."""
+def test_replacement_for_a_lost_replica_is_filled_from_an_image(tmp_path):
+    """The image is sent in slices and verified. The new replica is promoted before the old one is removed."""
 
     async def scenario(group, client):
         for number in range(400):
@@ -591,7 +591,7 @@ def test_leaders_move_back_to_a_replica_store_that_comes_back_online(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_returning_replica_catches_up_from_the_log_without_a_snapshot(tmp_path):
+def test_returning_replica_catches_up_from_the_log_without_an_image(tmp_path):
     """The retained entries are deleted afterwards."""
 
     async def scenario(group, client):
@@ -623,7 +623,7 @@ def test_returning_replica_catches_up_from_the_log_without_a_snapshot(tmp_path):
 def test_log_entries_are_retained_for_a_replica_that_goes_offline_while_the_coordinator_is_busy(
     tmp_path,
 ):
-    """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need a snapshot."""
+    """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need an image."""
 
     async def scenario(group, client):
         keeper = group.keeper

@@ -11,10 +11,10 @@ import pytest
 
 from objstore.metadata.sqlite import partition_rows
 from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
+from objstore.metadata.sqlite.image_stage import ImageStage
 from objstore.metadata.sqlite.partition_rows import PartitionScan, read_slices
 from objstore.metadata.sqlite.partition_tables import OF_BUCKET, OF_PARTITION, present
 from objstore.metadata.sqlite.row_changes import RowChanges
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.sqlite.format import extend, format_of
 
@@ -103,7 +103,7 @@ def test_copy_in_rounds_equals_the_source_at_the_last_round(tmp_path, monkeypatc
     with in_memory(tmp_path / "source") as source, in_memory(tmp_path / "target") as target:
         writer, changes = Writer(source, seed), RowChanges(source)
         writer.write(200)
-        scan, stage = PartitionScan(PARTITION), SnapshotStage(target, InlineIds(target))
+        scan, stage = PartitionScan(PARTITION), ImageStage(target, InlineIds(target))
         with target:
             stage.begin(PARTITION, COPY)
             while not scan.is_complete:

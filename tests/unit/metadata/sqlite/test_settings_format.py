@@ -12,9 +12,9 @@ from objstore.integrity.scrub import rows as scrub_rows
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
+from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
 from objstore.metadata.sqlite.schema import METADATA
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds, SqlState
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
@@ -96,7 +96,7 @@ def fill(connection, kit):
 
 
 def copy_partition(source, target):
-    stage = SnapshotStage(target, InlineIds(target))
+    stage = ImageStage(target, InlineIds(target))
     with target:
         stage.begin(PARTITION, COPY)
         for piece in read_slices(source, PARTITION):
@@ -142,7 +142,7 @@ def test_catalog_format_is_upgraded_only_when_a_row_that_needs_the_new_format_is
     assert not list(path.parent.glob("*.format-*"))
 
 
-def test_snapshot_copies_every_table_and_replaces_all_rows_of_the_target_partition(
+def test_replica_image_copies_every_table_and_replaces_all_rows_of_the_target_partition(
     connection, other, tmp_path, kit
 ):
     fill(connection, kit)
@@ -154,7 +154,9 @@ def test_snapshot_copies_every_table_and_replaces_all_rows_of_the_target_partiti
     assert filled_tables(other) == {"partitions", "results"}
 
 
-def test_snapshot_with_only_format_1_rows_does_not_upgrade_the_target_file(connection, other, kit):
+def test_replica_image_with_only_format_1_rows_does_not_upgrade_the_target_file(
+    connection, other, kit
+):
     fill_format_1(connection, kit)
     before = digest_of(connection, PARTITION)
     schedule(connection, [entry(1)], partition=PARTITION + 1)

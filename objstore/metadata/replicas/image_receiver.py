@@ -1,4 +1,4 @@
-"""The interface for receiving a partition's Raft snapshot, and its in-process implementation.
+"""The interface for receiving a partition's image, and its in-process implementation.
 
 The implementation for a receiver on another node is in `metadata.nodes.copies`.
 """
@@ -13,17 +13,17 @@ from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
 
-__all__ = ["STAGE_S", "LocalReceiver", "SnapshotReceiver", "StagingStore"]
+__all__ = ["STAGE_S", "ImageReceiver", "LocalReceiver", "StagingStore"]
 
 STAGE_S: Final = 30.0
-"""The timeout for the receiver of a partition's Raft snapshot to write one batch of rows."""
+"""The timeout for the receiver of a partition's image to write one batch of rows."""
 
 
-class SnapshotReceiver(Protocol):
-    """The receiver of a partition's Raft snapshot. Its methods block the calling thread, and may raise `Unavailable`."""
+class ImageReceiver(Protocol):
+    """The receiver of a partition's image. Its methods block the calling thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Store `piece`, a batch of a Raft snapshot's rows. `copy` is the transfer's ID. A `piece` of None starts the transfer.
+        """Store `piece`, a batch of a replica image's rows. `copy` is the transfer's ID. A `piece` of None starts the transfer.
 
         Return False if a newer transfer of the partition has replaced this one, or if the transfer cannot start yet.
         """
@@ -34,15 +34,15 @@ class SnapshotReceiver(Protocol):
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
-        """Return the digest of the rows received for a partition's Raft snapshot, so that the sender can verify them."""
+        """Return the digest of the rows received for a partition's image, so that the sender can verify them."""
         ...
 
 
 class StagingStore(Protocol):
-    """The subset of the `ReplicaStore` interface that message delivery and snapshot transfers need."""
+    """The subset of the `ReplicaStore` interface that message delivery and image transfers need."""
 
     def staged_digest(self, partition: PartitionId) -> bytes:
-        """Return the digest of the batches that the partition's latest snapshot transfer has stored."""
+        """Return the digest of the batches that the partition's latest image transfer has stored."""
         ...
 
     @property
@@ -56,7 +56,7 @@ class StagingStore(Protocol):
 
 
 class LocalReceiver:
-    """A `SnapshotReceiver` that writes to a replica store in this process."""
+    """An `ImageReceiver` that writes to a replica store in this process."""
 
     def __init__(self, store: StagingStore) -> None:
         self._store = store
@@ -67,7 +67,7 @@ class LocalReceiver:
         try:
             return settled.result(STAGE_S)
         except TimeoutError:
-            raise DriveUnavailable("the snapshot's target replica does not respond") from None
+            raise DriveUnavailable("the image's target replica does not respond") from None
 
     def can_remove(self, partition: PartitionId, copy: CopyId) -> bool:  # noqa: ARG002 - the interface
         return True

@@ -1,6 +1,6 @@
-"""Background transfers of Raft snapshots of partitions, from a local catalog file to other replicas.
+"""Background transfers of replica images, from a local catalog file to other replicas.
 
-Each round of a transfer (`snapshot_transfer`) is prepared on the writer thread, between two write transactions. Its read
+Each round of a transfer (`image_transfer`) is prepared on the writer thread, between two write transactions. Its read
 transaction, its log index and its list of changed rows therefore describe the same state. Reading and sending then run on another
 thread. Only a few transfers run at a time.
 
@@ -26,12 +26,12 @@ from typing import Final, Protocol, TypeAlias
 import apsw
 import structlog
 
-from objstore.consensus import PartitionLog, ReplicaId, Role, Snapshot
+from objstore.consensus import PartitionLog, ReplicaId, ReplicaImage, Role
 from objstore.machine import ThreadPool
 from objstore.metadata.replicas.copy_status import CopyStatus
-from objstore.metadata.replicas.events import Event, SnapshotRead, SnapshotRoundSent
-from objstore.metadata.replicas.snapshot_transfer import (
-    SnapshotTransfer,
+from objstore.metadata.replicas.events import Event, ImageRead, ImageRoundSent
+from objstore.metadata.replicas.image_transfer import (
+    ImageTransfer,
     SourceError,
     TargetBusyError,
 )
@@ -41,11 +41,11 @@ from objstore.metadata.sqlite.row_changes import ChangedRows, RowChanges
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotSender", "SnapshotSource"]
+__all__ = ["ImageSender", "ImageSource"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""How long a Raft snapshot transfer that has read a damaged row waits for a repair before it reports the damage.
+"""How long a replica image transfer that has read a damaged row waits for a repair before it reports the damage.
 
 It waits only if an earlier transfer of the partition also found damage. The wait prevents a tight retry loop.
 """
@@ -59,15 +59,15 @@ FORGOTTEN_S: Final = 3_600.0
 """How long a former leader remembers the transfers of an unfinished copy, in case it leads again."""
 
 _NUMBERS: Final = count()
-"""The counter that numbers Raft snapshot transfers. It is process-wide, so that a reopened replica store never reuses an ID."""
+"""The counter that numbers replica image transfers. It is process-wide, so that a reopened replica store never reuses an ID."""
 
 _log = structlog.get_logger("objstore.replicas")
 
 _Copy: TypeAlias = tuple[PartitionId, ReplicaId]
 
 
-class SnapshotSource(Protocol):
-    """What a `SnapshotSender` needs from its replica store."""
+class ImageSource(Protocol):
+    """What an `ImageSender` needs from its replica store."""
 
     path: Path
     replica: ReplicaId
@@ -80,12 +80,12 @@ class SnapshotSource(Protocol):
         """Return the partition's log, or None if its replica is not in service."""
         ...
 
-    def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Apply the partition's committed entries, and return the metadata of a snapshot of that state."""
+    def image_point(self, partition: PartitionId) -> ReplicaImage | None:
+        """Apply the partition's committed entries, and return the metadata of an image of that state."""
         ...
 
-    def cancel_snapshot(self, partition: PartitionId, target: ReplicaId) -> None:
-        """Tell the partition's log that the snapshot which it requested will not be sent."""
+    def cancel_image(self, partition: PartitionId, target: ReplicaId) -> None:
+        """Tell the partition's log that the image which it requested will not be sent."""
         ...
 
     def shrink_wal(self, *, can_reset: bool) -> bool:
@@ -95,40 +95,40 @@ class SnapshotSource(Protocol):
 
 @dataclass(slots=True)
 class _Running:
-    transfer: SnapshotTransfer
+    transfer: ImageTransfer
     reader: apsw.Connection
     target_index: int
-    """How much of the log the target had when the snapshot was requested."""
-    point: Snapshot | None = None
+    """How much of the log the target had when the image was requested."""
+    point: ReplicaImage | None = None
     is_sending: bool = False
     rows_before: int = 0
     """The number of rows that were sent before the latest round."""
     pause_s: float = 0.0
 
 
-class SnapshotSender:
-    """Sends Raft snapshots of partitions from one replica store. Call it on that store's writer thread, unless noted."""
+class ImageSender:
+    """Sends replica images from one replica store. Call it on that store's writer thread, unless noted."""
 
     def __init__(
         self,
-        source: SnapshotSource,
+        source: ImageSource,
         transport: LocalTransport,
         changes: RowChanges,
-        snapshot_indexes: dict[_Copy, int],
+        image_indexes: dict[_Copy, int],
     ) -> None:
-        """`snapshot_indexes` is where the sender records from which index each target will need the log."""
+        """`image_indexes` is where the sender records from which index each target will need the log."""
         self._source = source
         self._transport = transport
         self._changes = changes
-        self._snapshot_indexes = snapshot_indexes
-        self._threads = ThreadPool(TRANSFERS_MAX, thread_name_prefix="snapshot")
+        self._image_indexes = image_indexes
+        self._threads = ThreadPool(TRANSFERS_MAX, thread_name_prefix="image")
         self._waiting: dict[_Copy, int] = {}
         """The queued transfers, each with its `_Running.target_index`."""
         self._running: dict[_Copy, _Running] = {}
         self._unfinished: dict[_Copy, CopyStatus] = {}
         self._abandoned: dict[_Copy, CopyStatus] = {}
         self._damaged: dict[PartitionId, ThreadEvent] = {}
-        """The partitions in which a Raft snapshot transfer found damage. Each has an event that is set when a row is repaired."""
+        """The partitions in which a replica image transfer found damage. Each has an event that is set when a row is repaired."""
         self._ended_rows = 0
         self.distrusted_until = 0.0
         """Until this monotonic time, the file counts as damaged and only a leader continues a transfer. Any thread may set it."""
@@ -137,7 +137,7 @@ class SnapshotSender:
 
     @property
     def copied_rows(self) -> int:
-        """The number of catalog rows sent in Raft snapshots so far, for metrics."""
+        """The number of catalog rows sent in replica images so far, for metrics."""
         return self._ended_rows + sum(r.transfer.sent_rows for r in list(self._running.values()))
 
     def problems(self) -> list[str]:
@@ -150,7 +150,7 @@ class SnapshotSender:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
-        """Record that a partition's row was repaired, so that a running Raft snapshot transfer does not report it as damaged."""
+        """Record that a partition's row was repaired, so that a running replica image transfer does not report it as damaged."""
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
@@ -162,19 +162,19 @@ class SnapshotSender:
         return max((running.pause_s for running in self._running.values()), default=0.0)
 
     def request(self, partition: PartitionId, target: ReplicaId) -> None:
-        """Queue the transfer of a partition's Raft snapshot to `target`, unless it is queued or running."""
+        """Queue the transfer of a partition's image to `target`, unless it is queued or running."""
         copy, log = (partition, target), self._source.log_of(partition)
         if log is not None and copy not in self._running:
             self._waiting[copy] = log.known_durable(target)
-            self._snapshot_indexes.pop(copy, None)
+            self._image_indexes.pop(copy, None)
 
-    def round_ended(self, event: SnapshotRoundSent | SnapshotRead) -> None:
+    def round_ended(self, event: ImageRoundSent | ImageRead) -> None:
         """Record that a transfer's thread has finished a round, or the whole transfer."""
         copy = (event.partition, event.target)
         if running := self._running.get(copy):
             running.is_sending = False
-            if isinstance(event, SnapshotRead):
-                self._end(copy, is_sent=event.snapshot is not None)
+            if isinstance(event, ImageRead):
+                self._end(copy, is_sent=event.image is not None)
 
     def advance(self) -> None:
         """Start the transfers and rounds that are due."""
@@ -216,7 +216,7 @@ class SnapshotSender:
                 status.note_log_index(log.known_durable(status.target), monotonic())
                 continue
             del self._unfinished[copy]
-            self._snapshot_indexes.pop(copy, None)
+            self._image_indexes.pop(copy, None)
             if not is_leader:
                 self._abandoned[copy] = status
 
@@ -224,7 +224,7 @@ class SnapshotSender:
         """Return whether a transfer should send a round. If the target has advanced without it, the leader probes it again."""
         log, target = self._source.log_of(copy[0]), copy[1]
         if log is not None and log.role is Role.LEADER and log.known_durable(target) > target_index:
-            self._source.cancel_snapshot(*copy)
+            self._source.cancel_image(*copy)
             return False
         if log is not None and log.role is not Role.LEADER and has_begun:
             return target in log.membership.members and monotonic() >= self.distrusted_until
@@ -241,7 +241,7 @@ class SnapshotSender:
             if earlier is not None and is_recent:
                 self._unfinished[copy].transfers = earlier.transfers
         copy_id = (self._source.replica, next(_NUMBERS))
-        transfer = SnapshotTransfer(partition, copy_id, partial(self._transport.target, target))
+        transfer = ImageTransfer(partition, copy_id, partial(self._transport.target, target))
         self._running[copy] = _Running(
             transfer, open_catalog_reader(self._source.path), target_index
         )
@@ -251,7 +251,7 @@ class SnapshotSender:
         transfer, number = running.transfer, running.transfer.copy[1]
         changed: ChangedRows = {}
         if transfer.can_correct:
-            running.point = self._source.snapshot_point(transfer.partition)
+            running.point = self._source.image_point(transfer.partition)
         has_begun = transfer.rounds > 0 and transfer.can_correct
         if not (running.point and self._may_send(copy, running.target_index, has_begun=has_begun)):
             self._unfinished[copy].error = "the partition's leader or members have changed"
@@ -259,13 +259,13 @@ class SnapshotSender:
             return
         if transfer.can_correct:
             changed = self._changes.take(number, transfer.partition)
-            # The first read establishes the transaction's snapshot.
+            # The first read fixes the state that the transaction sees.
             running.reader.execute("BEGIN; SELECT 1 FROM partitions LIMIT 1").fetchall()
         else:
             self._changes.stop(number)
         # Until the target has accepted this transfer, it may be receiving an older state from another sender.
         if transfer.rounds:
-            self._snapshot_indexes[copy] = running.point.index
+            self._image_indexes[copy] = running.point.index
         changed_rows = sum(map(len, changed.values()))
         if 2 * changed_rows > transfer.sent_rows - running.rows_before:
             running.pause_s = min(PAUSE_S_MAX, max(PAUSE_S_MIN, 2 * running.pause_s))
@@ -281,7 +281,7 @@ class SnapshotSender:
         self._changes.stop(running.transfer.copy[1])
         running.reader.close()
         if not is_sent:
-            self._snapshot_indexes.pop(copy, None)
+            self._image_indexes.pop(copy, None)
         if running.transfer.rounds > 1:
             _log.info(
                 "replica_copy_sent" if is_sent else "replica_copy_failed",
@@ -296,12 +296,12 @@ class SnapshotSender:
     def _send_round(self, running: _Running, status: CopyStatus, changed: ChangedRows) -> None:
         transfer, partition, target = running.transfer, status.partition, status.target
         repaired, was_new = self._damaged.get(partition), transfer.sent_at is None
-        event: Event = SnapshotRead(partition, target, None)
+        event: Event = ImageRead(partition, target, None)
         try:
             if transfer.send_round(running.reader, changed):
-                event = SnapshotRead(partition, target, running.point)
+                event = ImageRead(partition, target, running.point)
             else:
-                event = SnapshotRoundSent(partition, target)
+                event = ImageRoundSent(partition, target)
                 if transfer.can_correct:
                     running.reader.execute("COMMIT")
         except TargetBusyError:
@@ -312,7 +312,7 @@ class SnapshotSender:
             if repaired is None:
                 self._damaged[partition] = ThreadEvent()
             if repaired is None or not repaired.wait(DAMAGE_RETRY_S):
-                event = SnapshotRead(partition, target, None, error.cause)
+                event = ImageRead(partition, target, None, error.cause)
         except (ObjstoreError, apsw.Error) as error:
             status.error = str(error)
             sleep(RETRY_S)

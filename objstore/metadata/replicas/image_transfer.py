@@ -1,8 +1,8 @@
-"""One transfer of a partition's Raft snapshot, in rounds that each use one short read transaction.
+"""One transfer of a partition's image, in rounds that each use one short read transaction.
 
 A round first corrects the rows that were sent earlier and have changed since, and then sends further rows for `ROUND_S`. After
 each round, the target has the sender's state of that moment for all keys sent so far. The round that reaches the last row
-therefore completes a snapshot at that round's log index, however long the whole transfer took.
+therefore completes an image at that round's log index, however long the whole transfer took.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 import apsw
 
-from objstore.metadata.replicas.snapshot_receiver import SnapshotReceiver
+from objstore.metadata.replicas.image_receiver import ImageReceiver
 from objstore.metadata.sqlite.partition_rows import (
     CopyId,
     PartitionScan,
@@ -26,13 +26,13 @@ from objstore.metadata.sqlite.row_changes import ChangedRows
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotTransfer", "SourceError", "TargetBusyError"]
+__all__ = ["ImageTransfer", "SourceError", "TargetBusyError"]
 
 ROUND_S: Final = 1.0
 
 
 class SourceError(Exception):
-    """The local catalog file is damaged or unreadable, so a partition's Raft snapshot cannot be read from it."""
+    """The local catalog file is damaged or unreadable, so a partition's image cannot be read from it."""
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -43,14 +43,14 @@ class TargetBusyError(Exception):
     """The target is still receiving, installing or deleting another copy of the partition."""
 
 
-class SnapshotTransfer:
+class ImageTransfer:
     """The sender's state of one transfer. One thread at a time may call `send_round`."""
 
     def __init__(
         self,
         partition: PartitionId,
         copy: CopyId,
-        find_receiver: Callable[[], SnapshotReceiver | None],
+        find_receiver: Callable[[], ImageReceiver | None],
     ) -> None:
         self.partition = partition
         self.copy = copy
@@ -65,7 +65,7 @@ class SnapshotTransfer:
         self._digest = SliceDigest()
 
     def send_round(self, connection: apsw.Connection, changed: ChangedRows) -> bool:
-        """Send one round from the connection's read transaction, and return whether the snapshot is complete.
+        """Send one round from the connection's read transaction, and return whether the image is complete.
 
         `changed` has the rows that differ from the previous round's transaction. Raises `SourceError`, `TargetBusyError` or
         `ObjstoreError`.
@@ -84,22 +84,22 @@ class SnapshotTransfer:
                 return False
         if self._receiver.digest(self.partition) != self._digest.value():
             raise InvariantError(
-                "a received snapshot does not match its checksum", partition=self.partition
+                "a received replica image does not match its checksum", partition=self.partition
             )
         return True
 
     @property
-    def _receiver(self) -> SnapshotReceiver:
+    def _receiver(self) -> ImageReceiver:
         receiver = self._find_receiver()
         if receiver is None:
-            raise DriveUnavailable("the snapshot's target replica is out of service")
+            raise DriveUnavailable("the image's target replica is out of service")
         return receiver
 
     def _send(self, piece: Slice) -> None:
         """Send one batch, and wait until the receiver has written it, so that memory use is bounded."""
         self._digest.add(piece)
         if not self._receiver.stage(self.partition, self.copy, piece):
-            raise DriveUnavailable("a newer snapshot transfer replaced this one")
+            raise DriveUnavailable("a newer replica image transfer replaced this one")
         self.sent_at = monotonic()
         if not isinstance(piece, Removal):
             self.sent_rows += len(piece.rows)

@@ -1,6 +1,6 @@
-"""The target's side of Raft snapshot transfers: staging their rows, installing them, and deleting what they leave behind.
+"""The target's side of replica image transfers: staging their rows, installing them, and deleting what they leave behind.
 
-No transaction grows with the partition. Installing renumbers every row of the partition's queues, so a snapshot with long queues
+No transaction grows with the partition. Installing renumbers every row of the partition's queues, so an image with long queues
 is installed in steps. The replica is offline meanwhile, and keeps its old buckets and log until the last step. A marker row lets
 a restart continue.
 """
@@ -16,7 +16,7 @@ from objstore.consensus import (
     HardState,
     Ready,
     ReplicaId,
-    Snapshot,
+    ReplicaImage,
     decode_membership,
     encode_membership,
 )
@@ -24,18 +24,18 @@ from objstore.metadata.replicas.applying import DamagedError
 from objstore.metadata.replicas.events import Stage
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.image_stage import ImageStage, doomed, staged
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.partition_rows import Removal, SliceDigest
-from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import InvariantError
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotInstaller"]
+__all__ = ["ImageInstaller"]
 
 QUEUE_ROWS_MAX: Final = 10_000
-"""The length of a queue up to which a snapshot is installed in one transaction."""
+"""The length of a queue up to which an image is installed in one transaction."""
 BATCHES_MAX: Final = 8
 """How many batches of rows one step deletes or renumbers."""
 ABANDONED_MS: Final = 600_000
@@ -51,8 +51,8 @@ class _Phase(IntEnum):
     MOVING_STAGED_QUEUES = 1
 
 
-class SnapshotInstaller:
-    """Receives snapshots into one catalog file. Its writes become part of the caller's open transaction."""
+class ImageInstaller:
+    """Receives images into one catalog file. Its writes become part of the caller's open transaction."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class SnapshotInstaller:
     ) -> None:
         self._execute = connection.execute
         self._log = log
-        self._stage = SnapshotStage(connection, inline_ids, permit)
+        self._stage = ImageStage(connection, inline_ids, permit)
         self._digests: dict[PartitionId, SliceDigest] = {}
         self._heard_at: dict[PartitionId, Instant] = {}
         self._long_senders: dict[PartitionId, ReplicaId] = {}
@@ -71,14 +71,14 @@ class SnapshotInstaller:
         self._leftovers = dict.fromkeys(self._stage.leftovers())
         """The hidden partition numbers whose rows must be deleted."""
         self._emptied: PartitionId | None = None
-        self.installing: dict[PartitionId, tuple[Snapshot, HardState | None]] = {}
-        """The snapshots that are being installed in steps, each with the vote that came with it."""
+        self.installing: dict[PartitionId, tuple[ReplicaImage, HardState | None]] = {}
+        """The images that are being installed in steps, each with the vote that came with it."""
         for marker in [number for number in self._leftovers if number <= _MARKERS]:
             partition = PartitionId(_MARKERS - marker)
             row: Any = self._execute(sql.SELECT_PARTITION, (marker,)).fetchone()
             if self.has_staged(partition, row[1]):
-                snapshot = Snapshot(row[1], row[0], decode_membership(row[4]))
-                self.installing[partition] = (snapshot, None)
+                image = ReplicaImage(row[1], row[0], decode_membership(row[4]))
+                self.installing[partition] = (image, None)
                 del self._leftovers[marker], self._leftovers[staged(partition)]
 
     # --- receiving
@@ -125,32 +125,32 @@ class SnapshotInstaller:
     # --- installing
 
     def has_staged(self, partition: PartitionId, index: int) -> bool:
-        """Return whether all rows of the partition's snapshot at that log index have arrived."""
+        """Return whether all rows of the partition's image at that log index have arrived."""
         return self._stage.has_staged(partition, index)
 
-    def defer(self, partition: PartitionId, snapshot: Snapshot, vote: HardState | None) -> bool:
-        """Return whether `clean_up` will install a snapshot in steps. If so, the caller unloads the replica until it is done."""
+    def defer(self, partition: PartitionId, image: ReplicaImage, vote: HardState | None) -> bool:
+        """Return whether `clean_up` will install an image in steps. If so, the caller unloads the replica until it is done."""
         is_long = self._stage.has_long_queues(partition, QUEUE_ROWS_MAX)
-        if not is_long or self._error(partition, snapshot):
+        if not is_long or self._error(partition, image):
             return False
         self._stage.cancel(partition)
         self._heard_at.pop(partition, None)
-        self.installing[partition] = (snapshot, vote)
+        self.installing[partition] = (image, vote)
         return True
 
-    def install(self, partition: PartitionId, snapshot: Snapshot) -> None:
-        """Install a snapshot in one step. Raises `DamagedError`."""
-        if cause := self._error(partition, snapshot):
+    def install(self, partition: PartitionId, image: ReplicaImage) -> None:
+        """Install an image in one step. Raises `DamagedError`."""
+        if cause := self._error(partition, image):
             raise DamagedError(partition, InvariantError(cause))
         self._stage.install(partition)
         self._heard_at.pop(partition, None)
         self._leftovers[doomed(partition)] = None
 
-    def _error(self, partition: PartitionId, snapshot: Snapshot) -> str:
-        if not self.has_staged(partition, snapshot.index):
-            return "the snapshot to install is missing"
-        if self._stage.cursor_of(partition) >= snapshot.index:
-            return "the snapshot to install is older than the replica"
+    def _error(self, partition: PartitionId, image: ReplicaImage) -> str:
+        if not self.has_staged(partition, image.index):
+            return "the replica image to install is missing"
+        if self._stage.cursor_of(partition) >= image.index:
+            return "the replica image to install is older than the replica"
         return ""
 
     # --- work in steps
@@ -171,8 +171,8 @@ class SnapshotInstaller:
         elif self._leftovers and not self._purge(number := next(iter(self._leftovers))):
             self._emptied = number
 
-    def cleaned_up(self) -> tuple[PartitionId, Snapshot] | None:
-        """Record that the step was committed. If it finished an installation, return the partition and its snapshot."""
+    def cleaned_up(self) -> tuple[PartitionId, ReplicaImage] | None:
+        """Record that the step was committed. If it finished an installation, return the partition and its image."""
         if self._emptied is not None:
             del self._leftovers[self._emptied]
         partition = next(iter(self.installing), None)
@@ -182,23 +182,23 @@ class SnapshotInstaller:
         return partition, self.installing.pop(partition)[0]
 
     def _continue(self, partition: PartitionId) -> None:
-        (snapshot, vote), marker = self.installing[partition], _MARKERS - partition
+        (image, vote), marker = self.installing[partition], _MARKERS - partition
         row: Any = self._execute(sql.SELECT_PARTITION, (marker,)).fetchone()
         phase = _Phase.DELETING_OLD_QUEUES if row is None else row[2]
         if row is None and vote is not None:
-            # The vote's commit index refers to the snapshot, which the log does not have yet.
+            # The vote's commit index refers to the image, which the log does not have yet.
             self._log.persist(partition, Ready(hard_state=HardState(vote.epoch, vote.leader, 0)))
         if phase == _Phase.DELETING_OLD_QUEUES:
             if not all(self._stage.purge_queues(partition) for _ in range(BATCHES_MAX)):
                 phase = _Phase.MOVING_STAGED_QUEUES
         elif not all(self._stage.move_queues(partition) for _ in range(BATCHES_MAX)):
             self._stage.swap_buckets(partition)
-            self._log.persist(partition, Ready(snapshot=snapshot))
+            self._log.persist(partition, Ready(image=image))
             self._stage.purge(marker)
             return
-        membership = encode_membership(snapshot.membership)
+        membership = encode_membership(image.membership)
         self._execute(
-            sql.PUT_PARTITION, (marker, snapshot.epoch, snapshot.index, int(phase), 0, membership)
+            sql.PUT_PARTITION, (marker, image.epoch, image.index, int(phase), 0, membership)
         )
 
     def _purge(self, number: PartitionId) -> bool:

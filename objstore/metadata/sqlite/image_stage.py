@@ -1,4 +1,4 @@
-"""Staging and installing the rows of a partition's Raft snapshot in a catalog file.
+"""Staging and installing the rows of a partition's image in a catalog file.
 
 The rows are stored under a hidden partition number (`staged`), while the replica keeps voting with its old log and state.
 Installing renumbers them: the old buckets get another hidden number (`doomed`), and the staged rows get the partition's number.
@@ -30,25 +30,25 @@ from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.names import PartitionId
 from objstore.sqlite.format import extend
 
-__all__ = ["SnapshotStage", "doomed", "staged"]
+__all__ = ["ImageStage", "doomed", "staged"]
 
 PURGED_ROWS: Final = 500
 
 
 def staged(partition: int) -> PartitionId:
-    """Return the temporary partition number under which a received Raft snapshot's rows are stored until they are installed."""
+    """Return the temporary partition number under which a received replica image's rows are stored until they are installed."""
     return PartitionId(-1 - partition)
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the temporary partition number to which installing a Raft snapshot moves the old rows, to be deleted later."""
+    """Return the temporary partition number to which installing a replica image moves the old rows, to be deleted later."""
     return PartitionId(-1_000_000 - partition)
 
 
-class SnapshotStage:
-    """Receives and installs Raft snapshots of partitions, using the writer's connection and transactions.
+class ImageStage:
+    """Receives and installs replica images, using the writer's connection and transactions.
 
-    A former and a current leader may both send a snapshot of the same partition. The transfer that began last wins.
+    A former and a current leader may both send an image of the same partition. The transfer that began last wins.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class SnapshotStage:
         self._copies: dict[int, CopyId] = {}
 
     def begin(self, partition: int, copy: CopyId) -> None:
-        """Start receiving a partition's Raft snapshot in the transfer `copy`. Cancel any earlier transfer and delete its rows."""
+        """Start receiving a partition's image in the transfer `copy`. Cancel any earlier transfer and delete its rows."""
         target = staged(partition)
         while self.purge(target):
             pass
@@ -75,11 +75,11 @@ class SnapshotStage:
         self._copies.pop(staged(partition), None)
 
     def accepts(self, partition: int, copy: CopyId) -> bool:
-        """Return whether `copy` identifies the Raft snapshot transfer that is currently in progress for the partition."""
+        """Return whether `copy` identifies the replica image transfer that is currently in progress for the partition."""
         return self._copies.get(staged(partition)) == copy
 
     def add(self, partition: int, copy: CopyId, piece: Slice) -> None:
-        """Apply a batch of a Raft snapshot to the staged rows, unless the transfer `copy` has been canceled."""
+        """Apply a batch of a replica image to the staged rows, unless the transfer `copy` has been canceled."""
         if not self.accepts(partition, copy):
             return
         target, table = staged(partition), TABLES[piece.table]
@@ -130,7 +130,7 @@ class SnapshotStage:
         self._connection.executemany(f"DELETE {chosen}", rows)
 
     def install(self, partition: int) -> None:
-        """Replace a partition's rows with the received Raft snapshot. Call this in the transaction that resets its log."""
+        """Replace a partition's rows with the received replica image. Call this in the transaction that resets its log."""
         while self.purge_queues(partition):
             pass
         while self.move_queues(partition):
@@ -178,7 +178,7 @@ class SnapshotStage:
         self.cancel(partition)
 
     def has_staged(self, partition: int, applied: int) -> bool:
-        """Return whether the partition's Raft snapshot at log index `applied` has been fully received and can be installed."""
+        """Return whether the partition's image at log index `applied` has been fully received and can be installed."""
         found = self._execute(
             "SELECT applied FROM partitions WHERE partition=?", (staged(partition),)
         ).get
@@ -190,9 +190,9 @@ class SnapshotStage:
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the temporary partition numbers that still hold rows from Raft snapshot transfers.
+        """Return the temporary partition numbers that still hold rows from replica image transfers.
 
-        These are either received rows that have not been installed, or old rows that an installed Raft snapshot has replaced.
+        These are either received rows that have not been installed, or old rows that an installed replica image has replaced.
         """
         rows: list[Any] = self._execute("SELECT partition FROM shards WHERE partition<0").fetchall()
         found = {row[0] for row in rows}
@@ -204,7 +204,7 @@ class SnapshotStage:
 
     def purge(self, number: int) -> bool:
         """Delete one batch of the rows of the temporary partition `number`. Return False once no rows are left."""
-        # The partition's own row goes first, because it marks a staged snapshot as complete.
+        # The partition's own row goes first, because it marks a staged image as complete.
         self._execute("DELETE FROM partitions WHERE partition=?", (number,))
         self._copies.pop(number, None)
         bucket = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get

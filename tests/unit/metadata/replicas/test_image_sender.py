@@ -12,20 +12,20 @@ import pytest
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas import (
     copy_status,
+    image_installer,
+    image_sender,
+    image_transfer,
     local_coordinator,
     partition,
-    snapshot_installer,
-    snapshot_sender,
-    snapshot_transfer,
     store,
 )
 from objstore.metadata.replicas.events import InspectLogs
+from objstore.metadata.replicas.image_receiver import LocalReceiver
 from objstore.metadata.replicas.leader_balance import LeaderBalance
-from objstore.metadata.replicas.snapshot_receiver import LocalReceiver
-from objstore.metadata.sqlite import partition_rows, snapshot_stage
+from objstore.metadata.sqlite import image_stage, partition_rows
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.image_stage import staged
 from objstore.metadata.sqlite.partition_rows import Removal, digest_of
-from objstore.metadata.sqlite.snapshot_stage import staged
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import DriveUnavailable
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -94,7 +94,7 @@ async def open_bucket(directory):
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
     """Each round sends one batch of 20 rows, and the log is compacted at once. Slow tests must not change leaders."""
-    monkeypatch.setattr(snapshot_transfer, "ROUND_S", 0.0)
+    monkeypatch.setattr(image_transfer, "ROUND_S", 0.0)
     monkeypatch.setattr(partition_rows, "ROWS_MAX", 20)
     monkeypatch.setattr(partition, "RETAINED_BYTES", 1)
     monkeypatch.setattr(partition, "COMPACT_EVERY", 1)
@@ -150,8 +150,8 @@ def test_new_replica_needs_one_transfer_with_a_bounded_log_and_wal(tmp_path, mon
 def test_copy_survives_a_change_of_leader_unless_its_sender_is_damaged(
     tmp_path, monkeypatch, is_sender_damaged
 ):
-    monkeypatch.setattr(snapshot_sender, "BUSY_RETRY_S", 0.02)
-    monkeypatch.setattr(snapshot_installer, "RESERVED_MS", 100 if is_sender_damaged else 600_000)
+    monkeypatch.setattr(image_sender, "BUSY_RETRY_S", 0.02)
+    monkeypatch.setattr(image_installer, "RESERVED_MS", 100 if is_sender_damaged else 600_000)
 
     async def scenario():
         async with open_bucket(tmp_path) as bucket:
@@ -201,7 +201,7 @@ def test_replica_of_an_earlier_release_gets_one_state_without_removals(tmp_path,
 
 
 def test_writer_pauses_while_clients_change_rows_faster_than_they_are_sent(tmp_path, monkeypatch):
-    monkeypatch.setattr(snapshot_sender, "PAUSE_S_MAX", 0.004)
+    monkeypatch.setattr(image_sender, "PAUSE_S_MAX", 0.004)
 
     async def scenario():
         async with open_bucket(tmp_path) as bucket:
@@ -247,9 +247,9 @@ def test_stalled_follower_catches_up_from_the_log(tmp_path):
     asyncio.run(scenario())
 
 
-def test_snapshot_with_long_queues_is_installed_in_steps_under_writes(tmp_path, monkeypatch):
-    monkeypatch.setattr(snapshot_installer, "QUEUE_ROWS_MAX", 5)
-    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 2)
+def test_image_with_long_queues_is_installed_in_steps_under_writes(tmp_path, monkeypatch):
+    monkeypatch.setattr(image_installer, "QUEUE_ROWS_MAX", 5)
+    monkeypatch.setattr(image_stage, "PURGED_ROWS", 2)
 
     async def scenario():
         async with open_bucket(tmp_path) as bucket:
