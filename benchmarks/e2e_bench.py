@@ -27,7 +27,7 @@ from objstore.cli.bench.results import Figures
 from objstore.cli.bench.session import Plan, Screen, run_plan
 from objstore.cli.bench.signer import Credentials
 from objstore.cli.bench.target import Target, parse_endpoint
-from objstore.cli.bench.units import parse_duration
+from objstore.config.quantities import parse_duration
 from objstore.config.settings import Secret
 from objstore.model.limits import KIB, MIB
 

@@ -18,7 +18,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from objstore.cli.bench.units import parse_size, render_size
+from objstore.cli.bench.units import render_size
+from objstore.config.quantities import parse_size
 from objstore.model.limits import KIB, MIB
 from objstore.testing.endpoint import TlsFiles
 from tools import client_programs

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH
-from objstore.cli.resume import paused_note
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted

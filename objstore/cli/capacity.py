@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from objstore.cli.options import json_option
+from objstore.cli.options import Parsed, json_option
 from objstore.cli.output import echo_response, format_size
-from objstore.config.sources import parse_bytes
+from objstore.config.quantities import parse_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -35,10 +35,25 @@ Examples:
 """
 
 
+def _size(text: str) -> int:
+    try:
+        if 10**8 <= (size := parse_size(text)) <= 10**15:
+            return size
+    except ValueError:
+        pass
+    raise ValueError(
+        "is not a drive size from 100MB to 1000TB; use a unit such as GB, TB, GiB or TiB"
+    )
+
+
 @click.command(help=_HELP, short_help="Show the usable capacity of a planned layout.")
 @click.option("--nodes", type=click.IntRange(1, _NODES_MAX), help="Equal nodes.  [default: 1]")
 @click.option("--drives", type=click.IntRange(1, _DRIVES_MAX), help="Drives in each.  [default: 1]")
-@click.option("--drive-size", metavar="SIZE", help="The size of each drive, such as 8TB or 900GiB.")
+@click.option(
+    "--drive-size",
+    type=Parsed("SIZE", _size),
+    help="The size of each drive, such as 8TB or 900GiB.",
+)
 @click.option(
     "--node",
     "listed",
@@ -50,7 +65,7 @@ Examples:
 def capacity(
     nodes: int | None,
     drives: int | None,
-    drive_size: str | None,
+    drive_size: int | None,
     listed: Sequence[str],
     *,
     is_json: bool,
@@ -63,7 +78,7 @@ def capacity(
     if drive_size is None and (nodes or drives or not listed):
         raise click.UsageError("give --drive-size, or describe each node with --node")
     try:
-        equal = [] if drive_size is None else [((_size(drive_size),) * (drives or 1), "")]
+        equal = [] if drive_size is None else [((drive_size,) * (drives or 1), "")]
         parsed = [*equal * (nodes or 1), *map(parse_node, listed)]
     except ValueError as error:
         raise click.UsageError(str(error)) from error
@@ -92,19 +107,11 @@ def parse_node(text: str) -> tuple[tuple[int, ...], str]:
             raise ValueError(
                 f"--node {text!r} is not like 4x8TB or 2x8TB,1x4TB@ZONE, with 1 to {_DRIVES_MAX} drives"
             )
-        sizes += [_size(found[2])] * count
+        try:
+            sizes += [_size(found[2])] * count
+        except ValueError as error:
+            raise ValueError(f"{found[2]!r} {error}") from error
     return tuple(sizes), zone
-
-
-def _size(text: str) -> int:
-    try:
-        if 10**8 <= (size := parse_bytes(text)) <= 10**15:
-            return size
-    except ValueError:
-        pass
-    raise ValueError(
-        f"{text!r} is not a drive size from 100MB to 1000TB; use a unit such as GB, TB, GiB or TiB"
-    )
 
 
 def _both(size: int) -> str:

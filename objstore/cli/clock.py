@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.output import echo
 
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ __all__ = ["clock"]
     "Object lock and lifecycle rules use the trusted time, which does not follow a jump of the system clock.\n\n"
     "Exit code: 0 the clock is trusted; 1 it is not, or a node did not respond.",
     "  objstore-node clock\n  objstore-node clock --accept",
+    reads=lambda given: not given["accepts"],
 )
 @click.option(
     "--accept",

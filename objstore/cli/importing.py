@@ -14,11 +14,11 @@ from urllib.parse import unquote_to_bytes
 
 import click
 
-from objstore.cli.bench.units import parse_duration, parse_size
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import option_group
+from objstore.cli.options import Parsed, duration, hidden_flag, option_group
 from objstore.cli.output import echo, format_size
 from objstore.clock import SystemClock
+from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
 from objstore.importer.options import ImportOptions, Location
 from objstore.importer.report import Report
@@ -72,11 +72,12 @@ _with_flags: Final = option_group(
 @click.option(
     "--bandwidth",
     default="0",
-    metavar="SIZE",
+    type=Parsed("SIZE", lambda text: parse_size(text.removesuffix("/s"))),
     help="Bytes per second, such as 200MB. Default: no limit.",
 )
 @click.option(
-    "--parallel",
+    "--concurrency",
+    "parallel",
     type=click.IntRange(1, 256),
     default=32,
     show_default=True,
@@ -93,7 +94,7 @@ _with_flags: Final = option_group(
     "--interval",
     default="5s",
     show_default=True,
-    metavar="TIME",
+    type=duration(),
     help="The pause between passes of --watch.",
 )
 @click.option(
@@ -113,7 +114,8 @@ _with_flags: Final = option_group(
     "--region", default="us-east-1", show_default=True, help="The region of the destination."
 )
 @click.option(
-    "--ca",
+    "--ca-file",
+    "ca",
     type=_EXISTING,
     multiple=True,
     help="Also trust the CA certificates in this PEM file. Repeatable.",
@@ -155,6 +157,10 @@ def import_(
     return {"finished": 0, "failed": 1}.get(results.state, 130)
 
 
+hidden_flag(import_, "--ca-file", "--ca")
+hidden_flag(import_, "--concurrency", "--parallel")
+
+
 def _run(options: ImportOptions, display: _Display) -> None:
     import uvloop  # noqa: PLC0415 - `--help` needs neither import
 
@@ -177,11 +183,6 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
         raise click.UsageError("--watch cannot be combined with --dry-run")
     if given["force_configuration"] and given["no_configuration"]:
         raise click.UsageError("--force-configuration cannot be combined with --no-configuration")
-    try:
-        given["bandwidth"] = parse_size(given["bandwidth"].removesuffix("/s"))
-        given["interval"] = parse_duration(given["interval"])
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
     ca_pem = "\n".join(_pem(path) for path in given.pop("ca"))
     side = "DESTINATION" if os.environ.get("DESTINATION_ACCESS_KEY") else "OBJSTORE_ROOT"
     destination = _location(to, side, given.pop("region"), ca_pem)

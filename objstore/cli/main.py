@@ -13,15 +13,16 @@ import time
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
 from objstore import __version__, machine
 from objstore.cli.errors import print_startup_error
 from objstore.cli.go_flags import leading_options
-from objstore.cli.options import PATH, config_option
+from objstore.cli.options import PATH, config_option, duration, hidden_flag
 from objstore.cli.output import echo
+from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
 from objstore.model.startup import StartupError
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from objstore.server.serve import OpenNode
 
 __all__ = [
+    "SECTIONS",
     "Commands",
     "announce",
     "cli",
@@ -111,37 +113,57 @@ _MINIO_KEYS = (
     *("MINIO_VOLUMES", "MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", "MINIO_DEFAULT_BUCKETS"),
 )
 """Variables that show that the operator expects MinIO's behavior."""
-_LAZY_COMMANDS = {
-    **dict.fromkeys(
-        ("access", "account", "bucket", "key", "policy", "user"),
-        "objstore.cli.admin.commands",
-    ),
-    **dict.fromkeys(
-        ("explain", "locate", "search", "share", "status"), "objstore.cli.admin.api_commands"
-    ),
-    **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
-    "bench": "objstore.cli.bench.command",
-    "capacity": "objstore.cli.capacity",
-    "clock": "objstore.cli.clock",
-    "cluster": "objstore.cli.cluster.commands",
-    "import": "objstore.cli.importing",
-    **dict.fromkeys(("install-minio", "minio"), "objstore.cli.minio"),
-    "ldap": "objstore.cli.admin.ldap",
-    "lifecycle": "objstore.cli.admin.lifecycle",
-    "master-keys": "objstore.cli.master_keys",
-    "pitr": "objstore.cli.admin.pitr",
-    "replication": "objstore.cli.admin.replication",
-    "reports": "objstore.cli.admin.reports",
-    "resume": "objstore.cli.resume",
-    "scrub": "objstore.cli.scrub",
-    "server": "objstore.cli.server",
-    "snapshot": "objstore.cli.admin.snapshots",
-    "tolerance": "objstore.cli.admin.tolerance",
-    "warehouse": "objstore.cli.admin.warehouse",
-    "watch": "objstore.cli.watch",
-    "target": "objstore.cli.admin.targets",
+SECTIONS: Final = {
+    "Run": dict.fromkeys(("serve", "healthcheck", "version"), "main")
+    | {
+        "status": "admin.api_commands",
+        "server": "server",
+        "minio": "minio",
+        "install-minio": "minio",
+    },
+    "Buckets": {
+        "bucket": "admin.buckets",
+        "search": "admin.api_commands",
+        "share": "admin.api_commands",
+        "watch": "watch",
+        "import": "importing",
+        "lifecycle": "admin.lifecycle",
+        "report": "admin.reports",
+        "target": "admin.targets",
+        "warehouse": "admin.warehouse",
+    },
+    "Access": dict.fromkeys(("user", "key", "policy", "access"), "admin.iam")
+    | {"account": "admin.buckets", "ldap": "admin.ldap"},
+    "Protection": {
+        "pitr": "admin.pitr",
+        "snapshot": "admin.snapshots",
+        "backup": "backup",
+        "restore": "backup",
+        "replication": "admin.replication",
+        "master-key": "master_keys",
+        "tolerance": "admin.tolerance",
+        "clock": "clock",
+    },
+    "Maintenance": {
+        "job": "admin.jobs",
+        "scrub": "scrub",
+        "check": "main",
+        "locate": "admin.api_commands",
+        "capacity": "capacity",
+        "cluster": "cluster.commands",
+        "bench": "bench.command",
+    },
 }
-"""The module of each lazily imported command. `serve` starts without loading them."""
+"""The sections of the help, with the module of each command. `serve` starts without loading the others."""
+_MODULES: Final = {
+    name: module for names in SECTIONS.values() for name, module in names.items()
+} | {
+    "explain": "admin.api_commands",
+    "master-keys": "master_keys",
+    "reports": "admin.reports",
+    "resume": "admin.jobs",
+}
+"""All commands, with the hidden aliases."""
 
 
 class Commands(click.Group):
@@ -156,14 +178,20 @@ class Commands(click.Group):
         return super().parse_args(context, arguments)
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        return sorted({*self.commands, *_LAZY_COMMANDS})
+        return sorted(_MODULES)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Return the command of a name, None if there is none."""
-        if name in _LAZY_COMMANDS and name not in self.commands:
+        if name in _MODULES and name not in self.commands:
             attribute = "import_" if name == "import" else name.replace("-", "_")
-            self.add_command(getattr(import_module(_LAZY_COMMANDS[name]), attribute))
+            self.add_command(getattr(import_module(f"objstore.cli.{_MODULES[name]}"), attribute))
         return super().get_command(context, name)
+
+    def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        for title, names in SECTIONS.items():
+            commands = filter(None, (self.get_command(context, name) for name in names))
+            with formatter.section(title):
+                formatter.write_dl([(f"{one.name:<13}", one.short_help or "") for one in commands])
 
 
 def main() -> None:
@@ -272,7 +300,7 @@ class _SettingOption(click.Option):
         self.row = row
         notes = [f"env {row.envs[0]}"]
         if row.default not in (None, "", False, ()):
-            shown = f"{row.default:g}" if row.kind is Kind.SECONDS else row.default
+            shown = format_duration(row.default) if row.kind is Kind.SECONDS else row.default
             notes.insert(0, f"default {shown}")
         names, help_text = [*row.flags, row.name], f"{row.meaning}  [{'; '.join(notes)}]"
         if row.kind is Kind.FLAG:
@@ -353,12 +381,11 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
 )
 @config_option
 @click.option(
-    "--timeout-s",
-    type=click.FloatRange(min=0, min_open=True),
-    metavar="SECONDS",
+    "--timeout",
+    "timeout_s",
+    type=duration(0.001),
     default=3.0,
-    show_default=True,
-    help="Time limit for the response.",
+    help="Time limit for the response.  [default: 3s]",
 )
 def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
     from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
@@ -408,6 +435,7 @@ def version() -> None:
         click.echo(line)
 
 
+hidden_flag(healthcheck, "--timeout", "--timeout-s")
 for _command in (serve_command(), healthcheck, check_command, version):
     cli.add_command(_command)
 

@@ -1,4 +1,4 @@
-"""The commands `master-keys ...`, which manage the master keys of server-side encryption."""
+"""The commands `master-key ...`, which manage the master keys of server-side encryption."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import json_option
+from objstore.cli.admin.command import admin_command
+from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_json
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
-__all__ = ["master_keys"]
+__all__ = ["master_key", "master_keys"]
 
 _POLL_S: Final = 0.5
 _STARTED: Final = (
-    "The rewrap job has started. Follow it with: objstore-node master-keys status --wait"
+    "The rewrap job has started. Follow it with: objstore-node master-key status --wait"
 )
 _PROTECTIONS: Final = {
     "none": "none",
@@ -30,20 +30,21 @@ _PROTECTIONS: Final = {
 }
 
 
-@click.group("master-keys", short_help="Manage the master keys of server-side encryption.")
-def master_keys() -> None:
+@click.group("master-key", short_help="Manage the master keys of server-side encryption.")
+def master_key() -> None:
     """Manage the master keys of SSE-S3 and SSE-KMS. No command shows or deletes a key.
 
     \b
     Examples:
-      objstore-node master-keys create invoices
-      objstore-node master-keys rotate invoices
-      objstore-node master-keys status
+      objstore-node master-key add invoices
+      objstore-node master-key rotate invoices
+      objstore-node master-key status
     """  # noqa: D301 - what click reads
 
 
-@admin_command(master_keys, "list", "List the master keys.", "  objstore-node master-keys list")
-@json_option
+@admin_command(
+    master_key, "list", "List the master keys.", "  objstore-node master-key list", reads=True
+)
 async def list_keys(client: AdminClient, *, is_json: bool) -> None:
     keys = (await client.api("GET", "master-keys"))["keys"]
     if is_json:
@@ -57,10 +58,10 @@ async def list_keys(client: AdminClient, *, is_json: bool) -> None:
 
 
 @admin_command(
-    master_keys,
-    "create",
+    master_key,
+    "add",
     "Create a master key for SSE-KMS, and print its ARN.",
-    "  objstore-node master-keys create invoices",
+    "  objstore-node master-key add invoices",
 )
 @click.argument("name")
 async def create(client: AdminClient, name: str) -> None:
@@ -68,11 +69,11 @@ async def create(client: AdminClient, name: str) -> None:
 
 
 @admin_command(
-    master_keys,
+    master_key,
     "rotate",
     "Add a version to a master key, and rewrap its data keys.\n\n"
     "Without NAME, the default key is rotated. Object data is not rewritten, and older versions are kept.",
-    "  objstore-node master-keys rotate\n  objstore-node master-keys rotate invoices",
+    "  objstore-node master-key rotate\n  objstore-node master-key rotate invoices",
 )
 @click.argument("name", required=False)
 async def rotate(client: AdminClient, name: str | None) -> int:
@@ -84,10 +85,10 @@ async def rotate(client: AdminClient, name: str | None) -> int:
 
 
 @admin_command(
-    master_keys,
+    master_key,
     "rewrap",
     "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
-    "  objstore-node master-keys rewrap",
+    "  objstore-node master-key rewrap",
 )
 async def rewrap(client: AdminClient) -> int:
     await client.api("POST", "master-keys/rewrap", {})
@@ -95,11 +96,11 @@ async def rewrap(client: AdminClient) -> int:
 
 
 @admin_command(
-    master_keys,
+    master_key,
     "protect",
     "Move existing master keys to the configured secret key or Vault.\n\n"
     "First set kms_secret_key_file or vault_address on all nodes, and restart them.",
-    "  objstore-node master-keys protect",
+    "  objstore-node master-key protect",
 )
 @click.confirmation_option(
     prompt="Afterwards, every node and every restore needs this secret key or Vault. "
@@ -113,17 +114,17 @@ async def protect(client: AdminClient) -> int:
 
 
 @admin_command(
-    master_keys,
+    master_key,
     "status",
     "Show the protection of the keys, Vault's state and the rewrap job.\n\nExit code: 0 no problems; 1 problems are listed.",
-    "  objstore-node master-keys status --wait",
+    "  objstore-node master-key status --wait",
+    reads=True,
 )
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
-@json_option
 async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
     state = await client.api("GET", "master-keys")
     if waits and state["rewrap"]["is_running"]:
-        client.require_server("rewrap job", "master-keys rewrap")
+        client.require_server("rewrap job", "master-key rewrap")
         state = await _wait(client, state)
     problems = [f"Problem: {text}" for text in dict.fromkeys(_problems(state)) if text]
     if is_json:
@@ -181,6 +182,10 @@ def _problems(state: Mapping[str, Any]) -> Iterator[str]:
     yield (state["vault"] or {}).get("error", "")
     yield from (key["error"] for key in state["keys"])
     if state["needs_protect"]:
-        yield "Some keys do not use the configured protection yet. Run `objstore-node master-keys protect`."
+        yield "Some keys do not use the configured protection yet. Run `objstore-node master-key protect`."
     if state["rewrap"]["failed"]:
         yield f"The rewrap job skipped objects, which the log lists as `rewrap_failed`. {state['rewrap']['error']}"
+
+
+master_key.add_command(hidden_alias(create, "create"))
+master_keys: Final = hidden_alias(master_key, "master-keys")

@@ -1,7 +1,8 @@
-"""Options that several commands share, and hidden aliases."""
+"""Options and value types that several commands share, and hidden aliases."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from copy import copy
 from pathlib import Path
@@ -9,7 +10,19 @@ from typing import Any, Final, TypeVar
 
 import click
 
-__all__ = ["PATH", "config_option", "hidden_alias", "json_option", "option_group"]
+from objstore.config.quantities import format_duration, parse_duration, parse_size
+
+__all__ = [
+    "PATH",
+    "SIZE",
+    "Parsed",
+    "config_option",
+    "duration",
+    "hidden_alias",
+    "hidden_flag",
+    "json_option",
+    "option_group",
+]
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -19,6 +32,46 @@ json_option: Final = click.option("--json", "is_json", is_flag=True, help="Outpu
 config_option: Final = click.option(
     "--config", type=PATH, metavar="FILE", help="The server's settings file.  [env OBJSTORE_CONFIG]"
 )
+
+
+class Parsed(click.ParamType):  # type: ignore[type-arg]  # generic in newer versions only
+    """A value that one of our parsers reads. Its `ValueError` continues a sentence that begins with the value."""
+
+    def __init__(self, name: str, parse: Callable[[str], Any]) -> None:
+        self.name = name
+        self.parse = parse
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse a string. Any other value is already converted."""
+        try:
+            return self.parse(value) if isinstance(value, str) else value
+        except ValueError as error:
+            self.fail(f"{value!r} {error}", param, ctx)
+
+
+SIZE: Final = Parsed("SIZE", parse_size)
+
+
+def duration(low_s: float = 0, high_s: float = math.inf, *, is_whole: bool = False) -> Parsed:
+    """Return the type of a duration within a range. Its value is in seconds, and an `int` if `is_whole`."""
+
+    def parse(text: str) -> float:
+        try:
+            seconds = float(text)  # Released flags accept every notation of a float.
+        except ValueError:
+            seconds = parse_duration(text)
+        if not low_s <= seconds <= high_s:
+            limit = (
+                f"at most {format_duration(high_s)}"
+                if seconds > high_s
+                else f"at least {format_duration(low_s)}"
+            )
+            raise ValueError(f"is out of range: the duration must be {limit}")
+        if is_whole and not seconds.is_integer():
+            raise ValueError("is not a whole number of seconds")
+        return int(seconds) if is_whole else seconds
+
+    return Parsed("DURATION", parse)
 
 
 def option_group(*options: Callable[[Any], Any]) -> Callable[[_Function], _Function]:
@@ -37,3 +90,10 @@ def hidden_alias(command: click.Command, name: str) -> click.Command:
     alias = copy(command)
     alias.name, alias.hidden = name, True
     return alias
+
+
+def hidden_flag(command: click.Command, flag: str, former: str) -> None:
+    """Keep the released name of a renamed option working. Both names fill the same parameter."""
+    alias: Any = copy(next(option for option in command.params if flag in option.opts))
+    alias.opts, alias.hidden = [former], True
+    command.params.append(alias)

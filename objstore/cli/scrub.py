@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import json_option
+from objstore.cli.admin.command import admin_command
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -45,9 +44,9 @@ def scrub() -> None:
     "status",
     f"Show the progress and the results of the scrub.\n\n{_EXIT_CODES}",
     "  objstore-node scrub status",
+    reads=True,
 )
 @_with_wait
-@json_option
 async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
     await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
     found = await client.api("GET", "scrub")
@@ -67,7 +66,6 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 )
 @click.argument("bucket", default="")
 @_with_wait
-@json_option
 async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
     found = await client.api("POST", "scrub", {"action": "start", "bucket": bucket})
     if wait:
@@ -89,7 +87,6 @@ async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) 
 
 def _add_command(action: str, summary: str) -> None:
     @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
-    @json_option
     async def command(client: AdminClient, *, is_json: bool) -> None:
         found = await client.api("POST", "scrub", {"action": action})
         echo_response(found, _status_lines(found), is_json=is_json)
@@ -106,8 +103,8 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
     "List the damaged objects that the scrub cannot repair.\n\n"
     "Exit code: 0 there are none; 1 objects are listed, or the list is incomplete.",
     "  objstore-node scrub list",
+    reads=True,
 )
-@json_option
 async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
     objects: list[dict[str, Any]] = []
     after: str | None = ""
@@ -140,7 +137,6 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
 @click.option(
     "--version-id", default="", help="Dismiss only this version, as `scrub list` shows it."
 )
-@json_option
 async def dismiss(
     client: AdminClient, bucket: str, key: str, version_id: str, *, is_json: bool
 ) -> None:
@@ -182,7 +178,7 @@ def _remedy(entry: Mapping[str, Any]) -> str:
     if entry.get("snapshots"):
         return (
             "A version that snapshots hold stays listed after you replace or delete its object. Then delete those snapshots with "
-            f"`objstore-node snapshot delete BUCKET SNAPSHOT`. If you keep them, or the version is still listed, {dismiss}"
+            f"`objstore-node snapshot remove BUCKET SNAPSHOT`. If you keep them, or the version is still listed, {dismiss}"
         )
     if ":" in entry["version_id"]:
         return f"A version whose ID has colons is kept only by the restore window, and cannot be deleted. {dismiss}"

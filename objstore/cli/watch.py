@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_json, format_size
 
@@ -36,6 +36,7 @@ _TRANSIENT_CODES: Final = frozenset(
     "a gap and continues at the present. It retries while the server is unreachable.\n\n"
     "Exit code with --once: 0 done; 1 error; 3 there was a gap.",
     "  objstore-node watch photos\n  objstore-node watch photos --prefix 2026/ --json --token-file photos.token",
+    reads=True,
 )
 @click.argument("bucket")
 @click.option("--prefix", default="", help="Show only the keys with this prefix.")
@@ -50,9 +51,15 @@ _TRANSIENT_CODES: Final = frozenset(
     help="Continue after the token in this file, and save the new one after printing changes.",
 )
 @click.option("--once", is_flag=True, help="Exit after the changes that have already happened.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 async def watch(
-    client: AdminClient, /, *, bucket: str, token_file: Path | None, once: bool, **options: Any
+    client: AdminClient,
+    /,
+    *,
+    bucket: str,
+    token_file: Path | None,
+    once: bool,
+    is_json: bool,
+    **options: Any,
 ) -> int:
     once = once or client.has_store_open  # Nothing can change, and no server could start.
     if not once:
@@ -66,7 +73,7 @@ async def watch(
     path, exit_code = f"buckets/{quote(bucket, safe='')}/changes", 0
     while True:
         page = await _poll(client, path, {**query, "token": token}, retries=not once)
-        _print(page, as_json=options["as_json"])
+        _print(page, as_json=is_json)
         if page["gap"]:
             exit_code = _GAP_EXIT_CODE
         if page["token"] != token:

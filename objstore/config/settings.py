@@ -92,7 +92,7 @@ class Secret:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UserSettings:
-    """A user who exists from the first request on (`[[users]]` in the TOML file)."""
+    """A user who exists from the first request on (`[[accounts]]` in the TOML file)."""
 
     name: str
     access_key: str
@@ -454,7 +454,8 @@ class AccessSettings:
     )
     users: tuple[UserSettings, ...] = shared(
         Kind.USERS,
-        "Static users: tables with `name`, `access_key`, and `secret_key` or `secret_key_file`. TOML only.",
+        "Static accounts: tables with `name`, `access_key`, and `secret_key` or `secret_key_file`. TOML only.",
+        renamed="accounts",
         default=(),
         flag="",
     )

@@ -12,10 +12,10 @@ import math
 import re
 import tomllib
 from collections.abc import Callable, Collection, Mapping
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+from objstore.config.quantities import parse_duration, parse_size
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import Secret, Settings, UserSettings, build_settings, setting_rows
 from objstore.config.text import decode, name_odd_character, plain, unquoted
@@ -26,35 +26,12 @@ __all__ = [
     "first_line",
     "is_service_link",
     "load_settings",
-    "parse_bytes",
-    "parse_seconds",
 ]
 
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""
 
 _NEXT_STEP = "see `objstore-node serve --help`"
-_BYTE_UNITS = {
-    "": Decimal(1),
-    "b": Decimal(1),
-    "kib": Decimal(1 << 10),
-    "mib": Decimal(1 << 20),
-    "gib": Decimal(1 << 30),
-    "tib": Decimal(1 << 40),
-    "kb": Decimal(10**3),
-    "mb": Decimal(10**6),
-    "gb": Decimal(10**9),
-    "tb": Decimal(10**12),
-}
-_SECOND_UNITS = {
-    "": Decimal(1),
-    "ms": Decimal("0.001"),
-    "s": Decimal(1),
-    "m": Decimal(60),
-    "h": Decimal(3_600),
-    "d": Decimal(86_400),
-}
-_QUANTITY = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)", re.ASCII)
 _TRUE = frozenset({"1", "true", "yes", "on"})
 _FALSE = frozenset({"0", "false", "no", "off", ""})
 _SERVICE_LINK = re.compile(
@@ -102,27 +79,6 @@ def load_settings(
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     return build_settings(values)
-
-
-def parse_bytes(text: str) -> int:
-    """Read a size: `16384`, `16KiB`, `1.5 GiB`, `10MB`. Raises ValueError."""
-    size = _quantity(text, _BYTE_UNITS, "a size such as 16384, 16KiB or 4MiB")
-    if size != int(size):
-        raise ValueError("is not a whole number of bytes")
-    return int(size)
-
-
-def parse_seconds(text: str) -> float:
-    """Read a duration: `30`, `250ms`, `30s`, `5m`, `12h`, `7d`. Raises ValueError."""
-    return float(_quantity(text, _SECOND_UNITS, "a duration such as 30, 250ms, 5m, 12h or 7d"))
-
-
-def _quantity(text: str, units: Mapping[str, Decimal], wanted: str) -> Decimal:
-    match = _QUANTITY.fullmatch(text.strip())
-    factor = units.get(match[2].lower()) if match else None
-    if match is None or factor is None:
-        raise ValueError(f"is not {wanted}")
-    return Decimal(match[1]) * factor
 
 
 def _items(raw: object) -> tuple[str, ...]:
@@ -174,12 +130,12 @@ def _count(raw: object) -> int:
 
 
 def _bytes(raw: object) -> int:
-    return parse_bytes(_text(raw)) if isinstance(raw, str) else _count(raw)
+    return parse_size(_text(raw)) if isinstance(raw, str) else _count(raw)
 
 
 def _seconds(raw: object) -> float:
     if isinstance(raw, str):
-        return parse_seconds(_text(raw))
+        return parse_duration(_text(raw))
     if isinstance(raw, (int, float)) and not isinstance(raw, bool) and math.isfinite(raw):
         return float(raw)
     raise ValueError("is not a number of seconds")
@@ -187,7 +143,7 @@ def _seconds(raw: object) -> float:
 
 def _users(raw: object) -> tuple[UserSettings, ...]:
     if not isinstance(raw, list):
-        msg = "is not a list of tables: write [[users]] above each"
+        msg = "is not a list of tables: write [[accounts]] above each"
         raise ValueError(msg)  # noqa: TRY004 - all faults of a value are one kind here
     return tuple(_user(entry, number) for number, entry in enumerate(raw, 1))
 

@@ -287,8 +287,8 @@ def _keys(settings: Settings) -> Iterator[str]:
         yield from _secret_key("root", access.root_secret_key)
     for user in access.users:
         if not _ACCESS_KEY.fullmatch(user.access_key):
-            yield f"users: {user.name}: an access key has 3 to 128 of A-Z, a-z, 0-9, `.`, `_` and `-`"
-        yield from _secret_key(f"users: {user.name}", user.secret_key)
+            yield f"accounts: {user.name}: an access key has 3 to 128 of A-Z, a-z, 0-9, `.`, `_` and `-`"
+        yield from _secret_key(f"accounts: {user.name}", user.secret_key)
     yield from _repeated("name", (user.name for user in access.users))
     keys = [user.access_key for user in access.users]
     yield from _repeated("access_key", [*keys, access.root_access_key] if keys else [])
@@ -304,7 +304,7 @@ def _secret_key(who: str, secret_key: Secret) -> Iterator[str]:
 def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:
     for value, times in Counter(values).items():
         if times > 1:
-            yield f"users: the {what} {value} is given {times} times"
+            yield f"accounts: the {what} {value} is given {times} times"
 
 
 _RULES = (

@@ -260,7 +260,7 @@ class WarehousesApi:
         bucket = await self._bucket(request)
         if (warehouse := await self._configurations.read(bucket, WAREHOUSE)) is None:
             principal.require("ListObjectsV2", bucket)
-            message = f"The bucket is not a warehouse. `objstore-node warehouse create {bucket.name}` makes it one."
+            message = f"The bucket is not a warehouse. `objstore-node warehouse add {bucket.name}` makes it one."
             raise ConsoleError(404, "NoSuchWarehouse", message)
         return self._files(principal, bucket), warehouse
 

@@ -154,7 +154,7 @@ class IcebergApi:
             warehouse = await parts.configurations.read(bucket, WAREHOUSE)
         if bucket is None or warehouse is None:
             raise NoSuchWarehouse(
-                f"The bucket {name[:63]!r} is not a warehouse. `objstore-node warehouse create BUCKET` makes it one."
+                f"The bucket {name[:63]!r} is not a warehouse. `objstore-node warehouse add BUCKET` makes it one."
             )
         files = BucketFiles(parts.objects, bucket, caller, scope, exchange.request_id)
         reached = f"{scope['scheme']}://{exchange.header(b'host').decode('latin-1')}"

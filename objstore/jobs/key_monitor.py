@@ -22,7 +22,7 @@ _RENEWAL_S_MAX: Final = 60.0
 """Also the wait after Vault declined a renewal: the token file may hold another token by then."""
 _UNPROTECTED: Final = (
     "some master keys do not use the configured secret key or Vault yet: "
-    "run `objstore-node master-keys protect`"
+    "run `objstore-node master-key protect`"
 )
 
 _log = structlog.get_logger("objstore.keys")

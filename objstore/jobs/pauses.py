@@ -86,7 +86,7 @@ class Pauses:
             return ""
         return (
             f"this store was restored from a backup, and these jobs are paused: {', '.join(self.paused)}. "
-            f"Check their rules and targets, then run `objstore-node resume {' '.join(self.paused)}`"
+            f"Check their rules and targets, then run `objstore-node job resume {' '.join(self.paused)}`"
         )
 
     def gauge(self) -> Gauge:

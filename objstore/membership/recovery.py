@@ -161,7 +161,8 @@ def judge(
     clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
         raise InvalidArgument(
-            "no node has a copy of the control store. Stop the nodes, run `objstore-node cluster restore FILE DIR` on one, "
+            "no node has a copy of the control store. Stop the nodes, "
+            "run `objstore-node cluster control-store load FILE DIR` on one, "
             "and start them again"
         )
     if len(clusters) > 1:

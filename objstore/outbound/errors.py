@@ -15,7 +15,7 @@ _CERTIFICATE_STEPS: Final = {
 }
 """By OpenSSL's verification code."""
 _UNKNOWN_CA_STEP: Final = (
-    "supply its CA certificate with `import --ca`, a target's option `ca`, or SSL_CERT_FILE"
+    "supply its CA certificate with `import --ca-file`, a target's option `ca`, or SSL_CERT_FILE"
 )
 
 

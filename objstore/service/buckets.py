@@ -199,7 +199,7 @@ class BucketService:
                     "or remove its notification or replication configuration to discard them."
                 )
             elif is_warehouse(call.bucket):
-                text += f". Run `objstore-node warehouse disable {call.bucket.name}` before you empty it."
+                text += f". Run `objstore-node warehouse remove {call.bucket.name}` before you empty it."
             elif "snapshots" in error.detail:
                 text = "The bucket has snapshots. Delete them first, and wait until their data is freed."
             elif "retired_versions" in error.detail:

@@ -61,14 +61,14 @@ def evolve_and_append(catalog, name, column, row):
 
 
 def repeat_the_guide(run, create, file):
-    """Repeat `warehouse create`, also with a redirect, and roll back twice a table that was purged."""
+    """Repeat `warehouse add`, also with a redirect, and roll back twice a table that was purged."""
     saved = file.read_text()
     run("set -e; " + "\n".join(re.findall("^    (objstore-node warehouse .*)", TEXT, re.MULTILINE)))
     for command in (create, create.replace("--output", ">")):
         file.chmod(0o644)
         run(command)
         assert (file.read_text(), file.stat().st_mode & 0o777) == (saved, 0o600)
-    run(re.search("objstore-node snapshot create [^`]*", TEXT)[0])
+    run(re.search("objstore-node snapshot add [^`]*", TEXT)[0])
     properties = yaml.safe_load(saved)["catalog"]["lake"]
     with closing((catalog := RestCatalog("lake", **properties))._session):
         catalog.purge_table("shop.orders")

@@ -199,7 +199,7 @@ def test_emptying_a_former_warehouse_spares_only_a_warehouse(lake, is_enabled_ag
             lake.one.delete_object(Bucket=lake.name, Key=key)
         if is_enabled_again:
             make_warehouse(lake.a, lake.name)
-        wait_until(lambda: "warehouse disable" in run_command(lake.a, "status", lake.name)[1])
+        wait_until(lambda: "warehouse remove" in run_command(lake.a, "status", lake.name)[1])
         assert rows(replica) == {"t": [0]}
     disable(lake.b, lake.name)
     wait_for_delivery(lake.a, lake.name)

@@ -73,8 +73,8 @@ def test_no_s3_request_changes_the_catalog_object(play):
             ),
         ]
         assert [response.code for response in denied] == ["AccessDenied"] * len(denied)
-        assert all(b"warehouse disable box" in response.body for response in denied)
-        assert b"warehouse disable box" in (await s3.s3("DELETE")).body
+        assert all(b"warehouse remove box" in response.body for response in denied)
+        assert b"warehouse remove box" in (await s3.s3("DELETE")).body
         assert await s3.contents() == before
         assert await client.tables() == ["t"]
         await s3.ok("DELETE", CATALOG_KEY, uploadId=upload)

@@ -220,7 +220,7 @@ def test_without_its_secret_key_a_node_serves_only_unencrypted_objects(opener, t
             assert (await api(web, "GET"))["is_beside_data"]
         async with opener(tmp_path, kms=right) as web:
             assert (await api(web, "GET"))["needs_protect"]
-            assert "master-keys protect" in await notice(web)
+            assert "master-key protect" in await notice(web)
             state = await api(web, "POST", "/protect")
             assert (state["needs_protect"], state["is_beside_data"]) == (False, False)
             assert await rewrapped(web) == (1, 0)

@@ -30,20 +30,22 @@ _SUMMARY_WIDTH: Final = 200
 _CODE: Final = re.compile(r"(`[^`]*`)")
 
 
-def commands(group: click.Group = cli, path: str = "") -> Iterator[tuple[str, click.Command]]:
-    """Yield every command and group with its full name, including hidden aliases."""
+def commands(
+    group: click.Group = cli, path: str = "", *, with_aliases: bool = True
+) -> Iterator[tuple[str, click.Command]]:
+    """Yield every command and group with its full name."""
     context = _context(group)
     for name in group.list_commands(context):
         command = group.get_command(context, name)
-        if command is not None:
+        if command is not None and (with_aliases or not command.hidden):
             yield path + name, command
             if isinstance(command, click.Group):
-                yield from commands(command, f"{path}{name} ")
+                yield from commands(command, f"{path}{name} ", with_aliases=with_aliases)
 
 
 def cli_page() -> str:
     """Return the whole page."""
-    visible = {name: command for name, command in commands() if not command.hidden}
+    visible = dict(commands(with_aliases=False))
     uses = Counter(row for command in visible.values() for row in _option_rows(command).values())
     shared = [row for row, count in uses.items() if count >= _SHARED_MIN]
     index = [

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 
+from objstore.config.quantities import format_duration
 from objstore.config.setting_table import MAXIMA, Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Secret, setting_rows
 
@@ -23,17 +24,17 @@ negative. Each setting says whether the nodes of a cluster [must agree on it](cl
 
 | Type | Format |
 |---|---|
-| Size | bytes, or with a unit: `16KiB`, `4MiB`, `10GB` |
-| Duration | seconds, or with a unit: `250ms`, `30s`, `5m`, `7d` |
+| Size | bytes, or with a unit: `64K`, `4MiB`, `10GB`. `K` and `KiB` are 1,024 bytes, and `KB` is 1,000 |
+| Duration | seconds, or with a unit: `250ms`, `30s`, `1.5h`, `1h30m`, `7d` |
 | List | a TOML list, a comma-separated variable, or a repeated flag |
 
 Whitespace and quotes around a value are removed, but a quoted secret is an error. No shell expands values, so a directory name
 with braces, `$`, `*` or quotes is accepted only if it exists. The file must be UTF-8, or UTF-16 with a byte order mark.
 
 The root keys can also be read from files, for example with `root_secret_key_file` or `OBJSTORE_ROOT_SECRET_KEY_FILE`. Static
-users can be defined only in the TOML file:
+accounts can be defined only in the TOML file:
 
-    [[users]]
+    [[accounts]]
     name = "alice"
     access_key = "ALICE"
     secret_key_file = "/run/secrets/alice"
@@ -90,7 +91,7 @@ def _default(row: SettingRow) -> str:
     if row.kind is Kind.FLAG:
         return f"`{str(value).lower()}`"
     if row.kind is Kind.SECONDS:
-        return f"`{value:g}`"
+        return f"`{format_duration(value)}`"
     return f"`{value}`"
 
 

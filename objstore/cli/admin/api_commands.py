@@ -11,10 +11,10 @@ from urllib.parse import quote
 import click
 import msgspec
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.tolerance import report_lines
 from objstore.cli.errors import RequestError
-from objstore.cli.options import hidden_alias, json_option
+from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
 
@@ -33,11 +33,11 @@ _top: Final = click.Group()
     "locate",
     "Show where an object is stored: partition, drives and shard states.",
     "  objstore-node locate photos 2026/cat.jpg",
+    reads=True,
 )
 @click.argument("bucket")
 @click.argument("key")
 @click.option("--version-id", metavar="ID", help="Object version.  [default: the current version]")
-@json_option
 async def locate(
     client: AdminClient, bucket: str, key: str, version_id: str | None, *, is_json: bool
 ) -> None:
@@ -82,8 +82,8 @@ def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Ite
     "Show drive health, logical and physical bytes, problems, background jobs and policy warnings.\n\n"
     "Exit code: 0 no problems; 1 problems are listed.",
     "  objstore-node status",
+    reads=True,
 )
-@json_option
 async def status(client: AdminClient, *, is_json: bool) -> int:
     # In this order, the problems include the losses of every rebuild that is shown as finished.
     activity = await client.api("GET", "activity")
@@ -174,6 +174,7 @@ def _status_lines(
     "search",
     "Search a bucket or prefix by name, or list its newest or largest objects.",
     "  objstore-node search photos --order largest\n  objstore-node search photos 2026/ --contains cat",
+    reads=True,
 )
 @click.argument("bucket")
 @click.argument("prefix", default="")
@@ -198,7 +199,6 @@ def _status_lines(
     metavar="COUNT",
     help="Maximum number of objects to list.",
 )
-@json_option
 async def search(client: AdminClient, /, *, is_json: bool, limit: int, **parameters: str) -> None:
     found = await client.api("GET", "search", query={**parameters, "limit": str(limit)})
     lines = [
@@ -217,7 +217,7 @@ def share() -> None:
 
     \b
     Examples:
-      objstore-node share add photos 2026/cat.jpg --hours 24
+      objstore-node share add photos 2026/cat.jpg --duration 2h
       objstore-node share list
     """  # noqa: D301 - what click reads
 
@@ -231,20 +231,20 @@ def share() -> None:
 @click.argument("bucket")
 @click.argument("key")
 @click.option(
-    "--hours",
-    type=click.FloatRange(0.01, 168),
-    default=24,
-    show_default=True,
-    metavar="HOURS",
-    help="Time until the link expires.",
+    "--duration",
+    "seconds",
+    type=duration(36, 7 * 86_400, is_whole=True),
+    help="Time until the link expires, at most 7d.  [default: 24h]",
 )
-async def share_add(client: AdminClient, bucket: str, key: str, hours: float) -> None:
-    parameters = {"bucket": bucket, "key": key, "expires_s": round(hours * 3600)}
+@click.option("--hours", type=click.FloatRange(0.01, 168), default=24, hidden=True)
+async def share_add(
+    client: AdminClient, bucket: str, key: str, seconds: int | None, hours: float
+) -> None:
+    parameters = {"bucket": bucket, "key": key, "expires_s": seconds or round(hours * 3600)}
     echo((await client.api("POST", "shares", parameters))["url"])
 
 
-@admin_command(share, "list", "List active share links.", "  objstore-node share list")
-@json_option
+@admin_command(share, "list", "List active share links.", "  objstore-node share list", reads=True)
 async def share_list(client: AdminClient, *, is_json: bool) -> None:
     found = await client.api("GET", "shares")
     lines = [

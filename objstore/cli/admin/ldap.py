@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import json_option
+from objstore.cli.admin.command import admin_command
 from objstore.cli.output import echo, echo_json
 
 if TYPE_CHECKING:
@@ -39,9 +38,9 @@ def ldap() -> None:
     "On each server: connect, bind as the lookup account and find the base DNs. With USER, also find the user and its groups, "
     "and resolve its policies. Exit code: 0 all steps passed; 1 a step failed.",
     "  objstore-node ldap test\n  objstore-node ldap test alice",
+    reads=True,
 )
 @click.argument("user", default="", metavar="[USER]")
-@json_option
 async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
     response = await client.api("POST", "ldap/test", {"user": user})
     if is_json:
@@ -94,9 +93,12 @@ async def detach(client: AdminClient, policies: tuple[str, ...], user: str, grou
 
 
 @admin_command(
-    ldap, "list", "List the LDAP users and groups that have policies.", "  objstore-node ldap list"
+    ldap,
+    "list",
+    "List the LDAP users and groups that have policies.",
+    "  objstore-node ldap list",
+    reads=True,
 )
-@json_option
 async def list_policies(client: AdminClient, *, is_json: bool) -> None:
     response = await client.api("GET", "ldap/policies")
     if is_json:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.options import json_option
+from objstore.cli.options import hidden_flag
 from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
 
@@ -48,6 +48,7 @@ def lifecycle() -> None:
     "Show what lifecycle rules would delete or transition, without changing anything.",
     "  objstore-node lifecycle preview logs --rules rules.json\n"
     "  objstore-node lifecycle preview logs --at 2030-01-31 --json",
+    reads=True,
 )
 @click.argument("bucket")
 @click.option(
@@ -62,14 +63,14 @@ def lifecycle() -> None:
 )
 @click.option("--prefix", default="", metavar="PREFIX", help="Examine only keys with this prefix.")
 @click.option(
-    "--samples",
+    "--limit",
+    "samples",
     type=click.IntRange(0, 1000),
     default=5,
     show_default=True,
     metavar="COUNT",
     help="Number of keys to show for each rule and action.",
 )
-@json_option
 async def preview(
     client: AdminClient, /, *, file: BinaryIO | None, is_json: bool, **request: Any
 ) -> None:
@@ -132,3 +133,6 @@ def _lines(report: dict[str, Any]) -> Iterator[str]:
         yield f"No action is due by {at}."
     examined = counted(report["scanned"], "version or upload", "versions and uploads")
     yield f"Dry run until {at}: examined {examined}, changed nothing."
+
+
+hidden_flag(preview, "--limit", "--samples")

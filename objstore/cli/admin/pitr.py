@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.durations import format_duration, parse_duration
-from objstore.cli.options import json_option, option_group
+from objstore.cli.admin.command import admin_command
+from objstore.cli.options import duration, option_group
 from objstore.cli.output import echo_response, format_size
+from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -40,7 +40,6 @@ restore_options: Final = option_group(
         "--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix."
     ),
     *(click.option(name, is_flag=True, help=text) for name, text in _FLAGS.items()),
-    json_option,
 )
 """The options that restores to a time and to a snapshot share."""
 
@@ -74,8 +73,8 @@ def pitr() -> None:
     help="Use the remaining versions if the restore window does not cover the time.",
 )
 @restore_options
-async def restore(client: AdminClient, /, **options: Any) -> int:
-    return await run_restore(client, **options)
+async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> int:
+    return await run_restore(client, is_json=is_json, **options)
 
 
 async def run_restore(
@@ -96,10 +95,10 @@ async def run_restore(
     "status",
     "List the restores of a bucket, or show one with its changed and failed keys.",
     "  objstore-node pitr status photos",
+    reads=True,
 )
 @click.argument("bucket")
 @click.argument("name", metavar="[ID]", required=False)
-@json_option
 async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
     if name:
         run = await client.api("GET", _path(name), query={"bucket": bucket})
@@ -118,7 +117,6 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
-@json_option
 async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
     run = await _wait(client, await client.api("DELETE", _path(name), query={"bucket": bucket}))
     echo_response(run, _report(run), is_json=is_json)
@@ -129,19 +127,21 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
         return None
     if text == "off":
         return 0
-    return parse_duration(context, parameter, text, otherwise=", or `off`")
+    if not text.strip()[-1:].isalpha():  # `7` for 7 days would empty the window.
+        raise click.BadParameter("use a number with a unit, such as 7d or 12h, or `off`")
+    return int(duration(1, is_whole=True).convert(text, parameter, context))
 
 
 @admin_command(
     pitr,
     "window",
     "Show or set how long a bucket keeps overwritten and deleted objects.\n\n"
-    "LENGTH is a number with the unit d, h, m or s. `off` permanently deletes what the window holds.",
+    "DURATION needs a unit, as in 12h or 7d. `off` permanently deletes what the window holds.",
     "  objstore-node pitr window photos 7d\n  objstore-node pitr window photos",
+    reads=lambda given: given["seconds"] is None,
 )
 @click.argument("bucket")
-@click.argument("seconds", metavar="[LENGTH]", required=False, callback=_seconds)
-@json_option
+@click.argument("seconds", metavar="[DURATION]", required=False, callback=_seconds)
 async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_json: bool) -> None:
     if seconds is None:
         found = await client.api("GET", "restore-window", query={"bucket": bucket})

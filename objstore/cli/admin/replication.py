@@ -13,9 +13,8 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -68,9 +67,9 @@ def _path(bucket: str) -> str:
     "status",
     "Show the backlog and the failures of each destination.\n\nExit code: 0 nothing is failing; 1 otherwise.",
     "  objstore-node replication status photos",
+    reads=True,
 )
 @click.argument("bucket")
-@json_option
 async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
     report = await client.api("GET", _path(bucket))
     destinations = report["destinations"]
@@ -119,6 +118,7 @@ async def resync(client: AdminClient, bucket: str, destination: str) -> None:
     "Exit code: 0 no difference; 1 differences or unverified versions; 2 the comparison did not finish.",
     "  objstore-node replication verify photos\n"
     "  objstore-node replication verify photos --prefix 2026/ --deep --json",
+    reads=True,
 )
 @click.argument("bucket")
 @_destination_option

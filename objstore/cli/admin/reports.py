@@ -1,4 +1,4 @@
-"""The commands `reports status` and `reports run`, for access logs and inventory."""
+"""The commands `report status` and `report start`, for access logs and inventory."""
 
 from __future__ import annotations
 
@@ -7,37 +7,37 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import json_option
+from objstore.cli.admin.command import admin_command
+from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
-__all__ = ["reports"]
+__all__ = ["report", "reports"]
 
 _POLL_S: Final = 0.5
 
 
 @click.group(short_help="Show the status of access logs and inventory, or start a report.")
-def reports() -> None:
+def report() -> None:
     """Show the status of access logs and inventory, or start a report. Configure both with any S3 client or in the console.
 
     \b
     Examples:
-      objstore-node reports status photos
+      objstore-node report status photos
     """  # noqa: D301 - what click reads
 
 
 @admin_command(
-    reports,
+    report,
     "status",
     "Show the access log and the inventory reports of a bucket.\n\nExits with 1 if a delivery is failing.",
-    "  objstore-node reports status photos",
+    "  objstore-node report status photos",
+    reads=True,
 )
 @click.argument("bucket")
-@json_option
 async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
     log = await client.api("GET", "access-log", query={"bucket": bucket})
     inventories = await _inventories(client, bucket)
@@ -56,15 +56,14 @@ async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
 
 
 @admin_command(
-    reports,
-    "run",
+    report,
+    "start",
     "Start an inventory report now, or retry a failing one.",
-    "  objstore-node reports run photos daily --wait",
+    "  objstore-node report start photos daily --wait",
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
 @click.option("--wait", is_flag=True, help="Wait for the report. Exit with 1 if it fails.")
-@json_option
 async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 
@@ -103,3 +102,7 @@ def _show(inventory: dict[str, Any]) -> None:
         size = format_size(last["bytes"])
         echo(f"  Last report: {counted(last['rows'], 'row')}, {size}, at {last['finished']}")
         echo(f"  Manifest: s3://{last['manifest_bucket']}/{last['manifest_key']}")
+
+
+report.add_command(hidden_alias(report.commands["start"], "run"))
+reports = hidden_alias(report, "reports")

@@ -11,11 +11,11 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import restore_options, run_restore
-from objstore.cli.durations import format_duration, parse_duration
-from objstore.cli.options import json_option
+from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_json, echo_response, format_size
+from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def snapshot() -> None:
 
     \b
     Examples:
-      objstore-node snapshot create photos before-cleanup
+      objstore-node snapshot add photos before-cleanup
       objstore-node snapshot diff photos before-cleanup
       objstore-node snapshot restore photos before-cleanup --dry-run
     """  # noqa: D301 - what click reads
@@ -55,13 +55,12 @@ def snapshot() -> None:
 
 @admin_command(
     snapshot,
-    "create",
+    "add",
     "Take a snapshot of a bucket.",
-    "  objstore-node snapshot create photos before-cleanup",
+    "  objstore-node snapshot add photos before-cleanup",
 )
 @_bucket
 @click.argument("name", required=False, default="")
-@json_option
 async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
     found = await client.api("POST", _path(bucket, "snapshots"), {"name": name})
     title = f"{found['id']} ({name})" if name else found["id"]
@@ -75,9 +74,9 @@ async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) 
     "List the snapshots of a bucket, oldest first.\n\n"
     "RETAINED is the size of the objects that are neither in the bucket nor in a newer snapshot.",
     "  objstore-node snapshot list photos",
+    reads=True,
 )
 @_bucket
-@json_option
 async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
     found = await client.api("GET", _path(bucket, "snapshots"))
     echo_response(found, _table(found), is_json=is_json)
@@ -89,6 +88,7 @@ async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
     "List the keys that were added, changed or deleted between a snapshot and another one or the live bucket.",
     "  objstore-node snapshot diff photos monday\n"
     "  objstore-node snapshot diff photos monday tuesday --prefix 2026/",
+    reads=True,
 )
 @_bucket
 @_snapshot
@@ -131,15 +131,15 @@ async def diff(
 @_bucket
 @click.argument("snapshot")
 @restore_options
-async def restore(client: AdminClient, /, **options: Any) -> int:
-    return await run_restore(client, **options)
+async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> int:
+    return await run_restore(client, is_json=is_json, **options)
 
 
 @admin_command(
     snapshot,
-    "delete",
+    "remove",
     "Delete a snapshot, and permanently delete the objects that only it keeps.",
-    "  objstore-node snapshot delete photos before-cleanup",
+    "  objstore-node snapshot remove photos before-cleanup",
 )
 @_bucket
 @_snapshot
@@ -156,6 +156,7 @@ async def delete(client: AdminClient, bucket: str, name: str) -> None:
     "If the command fails, the shell format sets invalid credentials and makes `eval` fail.",
     '  eval "$(objstore-node snapshot credentials datasets v3 --duration 7d)"\n'
     "  objstore-node snapshot credentials datasets v3 --format credential-process",
+    reads=True,
 )
 @_bucket
 @_snapshot
@@ -163,8 +164,7 @@ async def delete(client: AdminClient, bucket: str, name: str) -> None:
     "--duration",
     default="12h",
     show_default=True,
-    metavar="LENGTH",
-    callback=parse_duration,
+    type=duration(1, is_whole=True),
     help="From 1m to 30d.",
 )
 @click.option(
@@ -175,7 +175,6 @@ async def delete(client: AdminClient, bucket: str, name: str) -> None:
     show_default=True,
     help="`credential-process` is for the setting credential_process of an AWS profile.",
 )
-@json_option
 async def credentials(
     client: AdminClient, bucket: str, name: str, duration: int, form: str, *, is_json: bool
 ) -> None:
@@ -217,8 +216,7 @@ def schedule() -> None:
 @click.option(
     "--every",
     required=True,
-    metavar="LENGTH",
-    callback=parse_duration,
+    type=duration(1, is_whole=True),
     help="The period, such as 15m, 1h or 7d.",
 )
 @click.option(
@@ -228,7 +226,6 @@ def schedule() -> None:
     metavar="N",
     help="Keep the newest N snapshots.",
 )
-@json_option
 async def set_schedule(
     client: AdminClient, bucket: str, name: str, every: int, keep: int, *, is_json: bool
 ) -> None:
@@ -242,9 +239,9 @@ async def set_schedule(
     "list",
     "List the schedules of a bucket.\n\nExit code: 1 if one is failing; 0 otherwise.",
     "  objstore-node snapshot schedule list photos",
+    reads=True,
 )
 @_bucket
-@json_option
 async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> int:
     found = await client.api("GET", _path(bucket, "snapshot-schedules"))
     lines = [*map(_schedule_line, found["schedules"])] or ["The bucket has no schedules."]
@@ -287,7 +284,11 @@ def _schedule_line(one: Mapping[str, Any]) -> str:
     state = {
         "active": f"next at {one['next_run']}",
         "failing": f"failing: {one['error']}",
-        "paused": "paused until `objstore-node resume lifecycle`",
+        "paused": "paused until `objstore-node job resume lifecycle`",
     }[one["state"]]
     every = format_duration(one["every_seconds"])
     return f"{one['name']}: every {every}, keep {one['keep']}, {state}"
+
+
+snapshot.add_command(hidden_alias(snapshot.commands["add"], "create"))
+snapshot.add_command(hidden_alias(snapshot.commands["remove"], "delete"))

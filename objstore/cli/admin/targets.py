@@ -8,9 +8,8 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_response
 from objstore.config.text import decode, plain
 
@@ -75,8 +74,8 @@ async def add(
     "list",
     "List the targets, and check that each accepts a connection.",
     "  objstore-node target list",
+    reads=True,
 )
-@json_option
 async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     targets = (await client.api("GET", "targets"))["targets"]
     echo_response({"targets": targets}, map(_target_line, targets), is_json=is_json)
@@ -87,6 +86,7 @@ async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     "test",
     "Send a test event to a target, or check the keys of an S3 target.\n\nExit code: 0 accepted; 1 failed.",
     "  objstore-node target test thumbnails",
+    reads=True,
 )
 @click.argument("name")
 async def test(client: AdminClient, name: str) -> int:

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import json_option
+from objstore.cli.admin.command import admin_command
 from objstore.cli.output import echo, echo_json, format_size
 
 if TYPE_CHECKING:
@@ -32,6 +31,7 @@ _FULL: Final = 0.9
     "feature level to 4. Run the command again after adding nodes to get the best code for them.",
     "  objstore-node tolerance\n  objstore-node tolerance --survive node+drive --dry-run\n"
     "  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
+    reads=lambda given: given["losses"] is None,
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
 @click.option(
@@ -40,7 +40,6 @@ _FULL: Final = 0.9
     help="What object data must survive: the loss of a node, of a node and then a drive, or of two nodes.",
 )
 @click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
-@json_option
 async def tolerance(
     client: AdminClient, losses: int | None, *, survive: str | None, dry_run: bool, is_json: bool
 ) -> None:

@@ -1,4 +1,4 @@
-"""The commands `warehouse create`, `list`, `show`, `rollback` and `disable`, for Iceberg warehouses."""
+"""The commands `warehouse add`, `list`, `show`, `rollback` and `disable`, for Iceberg warehouses."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import change_lines
 from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
-from objstore.cli.options import json_option
+from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
 
 if TYPE_CHECKING:
@@ -48,29 +48,30 @@ def warehouse() -> None:
 
     \b
     Examples:
-      objstore-node warehouse create lake
+      objstore-node warehouse add lake
       objstore-node warehouse show lake
     """  # noqa: D301 - what click reads
 
 
 @admin_command(
     warehouse,
-    "create",
+    "add",
     "Make a bucket an Iceberg warehouse, and print the settings for its clients.\n\n"
     "Creates the bucket if it is missing, and the user iceberg-BUCKET, who can use only this warehouse. Run the command "
     "again to get the same keys, or to change the settings. It raises the feature level to 3, after which you cannot "
     "roll back to an older release.",
-    "  objstore-node warehouse create lake\n"
-    "  objstore-node warehouse create lake --client pyiceberg --output .pyiceberg.yaml\n"
-    "  objstore-node warehouse create lake --no-user --credential-hours 1",
+    "  objstore-node warehouse add lake\n"
+    "  objstore-node warehouse add lake --client pyiceberg --output .pyiceberg.yaml\n"
+    "  objstore-node warehouse add lake --no-user --credential-duration 1h",
 )
 @click.argument("bucket")
 @click.option(
-    "--credential-hours",
-    type=click.FloatRange(0.25, 168),
-    metavar="HOURS",
-    help="Lifetime of the S3 credentials that clients get for a table.  [default: 12]",
+    "--credential-duration",
+    "seconds",
+    type=duration(900, 7 * 86_400, is_whole=True),
+    help="Lifetime of the S3 credentials that clients get for a table.  [default: 12h]",
 )
+@click.option("--credential-hours", type=click.FloatRange(0.25, 168), hidden=True)
 @click.option("--no-user", is_flag=True, help="Create no user, and print placeholders for keys.")
 @_client_option
 @click.option(
@@ -80,12 +81,12 @@ def warehouse() -> None:
     help="Save the settings of --client in a file that only you can read. Keys in it that work are kept, and so are "
     "PyIceberg's other catalogs.",
 )
-@json_option
 async def create(  # noqa: PLR0913 - its options
     client: AdminClient,
     /,
     *,
     bucket: str,
+    seconds: int | None,
     credential_hours: float | None,
     no_user: bool,
     only: str | None,
@@ -96,7 +97,7 @@ async def create(  # noqa: PLR0913 - its options
         raise click.UsageError("--output needs --client.")
     prints_keys = not no_user if output is None else is_json
     is_redirected = prints_keys and restrict_output_file()
-    seconds = None if credential_hours is None else round(credential_hours * 3600)
+    seconds = seconds or (round(credential_hours * 3600) if credential_hours else None)
     try:
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
     except RequestError as error:
@@ -124,8 +125,9 @@ async def create(  # noqa: PLR0913 - its options
         _print_settings(status, only)
 
 
-@admin_command(warehouse, "list", "List the warehouses.", "  objstore-node warehouse list")
-@json_option
+@admin_command(
+    warehouse, "list", "List the warehouses.", "  objstore-node warehouse list", reads=True
+)
 async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
     response = await client.api("GET", "warehouses")
     if is_json:
@@ -134,7 +136,7 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
     for name in response["buckets"]:
         echo(name)
     if not response["buckets"]:
-        echo("No warehouses. `objstore-node warehouse create BUCKET` makes one.", err=True)
+        echo("No warehouses. `objstore-node warehouse add BUCKET` makes one.", err=True)
 
 
 @admin_command(
@@ -142,17 +144,17 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
     "show",
     "Show the namespaces, tables and views of a warehouse, and the settings for its clients.",
     "  objstore-node warehouse show lake",
+    reads=True,
 )
 @click.argument("bucket")
 @_client_option
-@json_option
 async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json: bool) -> None:
     status = await client.api("GET", _path(bucket))
     if is_json:
         echo_json(json.dumps(status, indent=2))
         return
     if only is not None:
-        echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse create` fills them in.", err=True)
+        echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse add` fills them in.", err=True)
         _print_settings(status, only)
         return
     echo(f"Catalog: {status['uri']}")
@@ -180,7 +182,6 @@ async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json
 @click.argument("table", metavar="NAMESPACE.TABLE")
 @click.option("--snapshot", required=True, metavar="NAME", help="Name or ID of a bucket snapshot.")
 @click.option("--dry-run", is_flag=True, help="Check and report the changes, without making them.")
-@json_option
 async def rollback(
     client: AdminClient, /, *, bucket: str, table: str, is_json: bool, **request: Any
 ) -> int:
@@ -209,10 +210,10 @@ async def rollback(
 
 @admin_command(
     warehouse,
-    "disable",
+    "remove",
     "Make a warehouse an ordinary bucket again.\n\n"
-    "No object or user is deleted, and `warehouse create` brings the tables back. Do this before you empty or delete the bucket.",
-    "  objstore-node warehouse disable lake",
+    "No object or user is deleted, and `warehouse add` brings the tables back. Do this before you empty or delete the bucket.",
+    "  objstore-node warehouse remove lake",
 )
 @click.argument("bucket")
 async def disable(client: AdminClient, /, *, bucket: str) -> None:
@@ -265,3 +266,7 @@ def _rollback_lines(found: Any, bucket: str, table: str) -> Iterator[str]:
             yield f"To undo the rollback: objstore-node warehouse rollback {bucket} {shlex.quote(before)} --snapshot {undo}"
         elif found["state"] == "done":
             yield "To undo the rollback, drop the table again."
+
+
+warehouse.add_command(hidden_alias(warehouse.commands["add"], "create"))
+warehouse.add_command(hidden_alias(warehouse.commands["remove"], "disable"))

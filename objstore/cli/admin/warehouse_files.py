@@ -1,4 +1,4 @@
-"""The settings file that `warehouse create --output` writes.
+"""The settings file that `warehouse add --output` writes.
 
 PyIceberg's file is edited line by line, which keeps its other catalogs and its comments. PyIceberg reads only YAML's block style.
 """

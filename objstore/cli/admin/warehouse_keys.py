@@ -1,4 +1,4 @@
-"""The user and the keys of `warehouse create`.
+"""The user and the keys of `warehouse add`.
 
 The secret key is derived from the root secret key and a random access key, so a repeated command prints the same pair without
 storing it. A key that was removed or deactivated never returns.

@@ -164,7 +164,7 @@ class Store:
             )
         return BenchError(
             f"{self._target.url} does not respond: {str(error) or type(error).__name__}",
-            next_step="start the server or correct --endpoint; omit --endpoint to benchmark a temporary server",
+            next_step="start the server or correct --url; omit --url to benchmark a temporary server",
         )
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from objstore.cli.bench.units import parse_duration, parse_list, parse_size
+from objstore.cli.bench.units import parse_list
+from objstore.cli.options import Parsed, duration, hidden_flag
+from objstore.config.quantities import parse_size
 
 if TYPE_CHECKING:
     from objstore.cli.bench.results import Figures
@@ -28,7 +29,7 @@ _EXIT_ERRORS: Final = 1
 
 _HELP: Final = """Benchmark objstore or any other S3 endpoint.
 
-Without --endpoint, the command starts a temporary server with default settings. With --endpoint, it uses a temporary
+Without --url, the command starts a temporary server with default settings. With --url, it uses a temporary
 bucket, or a unique prefix in --bucket. It deletes its data afterwards, and verifies the body of every GET response.
 
 \b
@@ -52,8 +53,8 @@ Examples:
   objstore-node bench --case sdk --size 16KiB,1MiB
   objstore-node bench
   objstore-node bench --data /mnt/disk --case put,get --size 4KiB
-  objstore-node bench --endpoint http://127.0.0.1:9000
-  objstore-node bench --endpoint https://s3.example.com --ca-file ca.pem
+  objstore-node bench --url http://127.0.0.1:9000
+  objstore-node bench --url https://s3.example.com --ca-file ca.pem
 
 Reading the results: p50 with one client is the latency of an operation, and requests/s with many clients is the
 server's throughput. MB/s counts only object data, in units of 1,000,000 bytes. Compare only runs with the same machine,
@@ -63,26 +64,9 @@ Exit code: 0 success; 1 some operations failed; 2 the benchmark could not run.
 """
 
 
-class _Parsed(click.ParamType):  # type: ignore[type-arg]  # generic in newer versions only
-    """A value read by one of our parsers; its ValueError becomes the usage error."""
-
-    def __init__(self, name: str, parse: Callable[[str], Any]) -> None:
-        self.name = name
-        self._parse = parse
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Parse a string. Any other value is already converted."""
-        if not isinstance(value, str):
-            return value
-        try:
-            return self._parse(value)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-
-
 def _case(text: str) -> str:
     if text not in _CASES:
-        raise ValueError(f"{text!r} is not a benchmark case; choose from {', '.join(_CASES)}")
+        raise ValueError(f"has the unknown case {text!r}; choose from {', '.join(_CASES)}")
     return text
 
 
@@ -91,26 +75,19 @@ def _size(text: str) -> int:
 
     size = parse_size(text)
     if size > BODY_BYTES_MAX:
-        raise ValueError("the maximum size is 1GiB, because bodies are held in memory")
+        raise ValueError("exceeds the maximum size of 1GiB, because bodies are held in memory")
     return size
 
 
 def _clients(text: str) -> int:
     if not text.isdigit() or not 1 <= int(text) <= _CLIENTS_MAX:
-        raise ValueError(f"{text!r} is not a number of clients from 1 to {_CLIENTS_MAX:,}")
+        raise ValueError(f"is not a number of clients from 1 to {_CLIENTS_MAX:,}")
     return int(text)
-
-
-def _duration(text: str) -> float:
-    seconds = parse_duration(text)
-    if not 0 < seconds <= _DURATION_S_MAX:
-        raise ValueError("the duration must be greater than 0 and at most 10m")
-    return seconds
 
 
 _OPTIONS: Final = (
     click.Option(
-        ["--endpoint"],
+        ["--url", "endpoint"],
         metavar="URL",
         help="S3 endpoint to benchmark, such as http://127.0.0.1:9000.  [default: a temporary server]",
     ),
@@ -119,14 +96,14 @@ _OPTIONS: Final = (
         envvar=["OBJSTORE_ROOT_ACCESS_KEY", "AWS_ACCESS_KEY_ID"],
         show_envvar=True,
         metavar="TEXT",
-        help="Access key for --endpoint.",
+        help="Access key for --url.",
     ),
     click.Option(
         ["--secret-key"],
         envvar=["OBJSTORE_ROOT_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"],
         show_envvar=True,
         metavar="TEXT",
-        help="Secret key for --endpoint. Prefer the environment variable, which other local users cannot read.",
+        help="Secret key for --url. Prefer the environment variable, which other local users cannot read.",
     ),
     click.Option(
         ["--region"],
@@ -144,28 +121,28 @@ _OPTIONS: Final = (
     ),
     click.Option(
         ["--case", "cases"],
-        type=_Parsed("NAME,...", lambda text: parse_list(text, _case)),
+        type=Parsed("NAME,...", lambda text: parse_list(text, _case)),
         default=_CASES_DEFAULT,
         show_default=True,
         help="Benchmark cases to run.",
     ),
     click.Option(
         ["--size", "sizes"],
-        type=_Parsed("SIZE,...", lambda text: parse_list(text, _size)),
+        type=Parsed("SIZE,...", lambda text: parse_list(text, _size)),
         default="4KiB,1MiB,64MiB",
         show_default=True,
         help="Object sizes.",
     ),
     click.Option(
         ["--concurrency", "concurrencies"],
-        type=_Parsed("COUNT,...", lambda text: parse_list(text, _clients)),
+        type=Parsed("COUNT,...", lambda text: parse_list(text, _clients)),
         default="1,16,64",
         show_default=True,
         help="Numbers of concurrent clients.",
     ),
     click.Option(
         ["--duration", "duration_s"],
-        type=_Parsed("TIME", _duration),
+        type=duration(0.001, _DURATION_S_MAX),
         default="5s",
         show_default=True,
         help="Duration of each measurement. A write measurement also stops after 4 GiB.",
@@ -185,8 +162,10 @@ _OPTIONS: Final = (
     click.Option(
         ["--json", "json_file"],
         type=click.File("w", lazy=True),
-        metavar="FILE",
-        help="Also write one JSON line per measurement, with machine details; - is standard output.",
+        is_flag=False,
+        flag_value="-",
+        metavar="[FILE]",
+        help="Write one JSON line per measurement, with machine details, to standard output or to FILE.",
     ),
     click.Option(
         ["--processes"],
@@ -216,7 +195,9 @@ _OPTIONS: Final = (
         help="Do not sign request bodies (UNSIGNED-PAYLOAD), as SDKs do over HTTPS.",
     ),
     click.Option(
-        ["--keep"], is_flag=True, help="Keep the objects and the temporary server's data."
+        ["--keep-objects", "keep"],
+        is_flag=True,
+        help="Keep the objects and the temporary server's data.",
     ),
 )
 
@@ -333,3 +314,5 @@ bench: Final = click.Command(
     help=_HELP,
     short_help="Benchmark objstore or any other S3 endpoint.",
 )
+hidden_flag(bench, "--url", "--endpoint")
+hidden_flag(bench, "--keep-objects", "--keep")

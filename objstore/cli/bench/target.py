@@ -62,7 +62,7 @@ def parse_endpoint(url: str) -> tuple[str, int, bool]:
     if parts.scheme not in _PORTS or not parts.hostname or parts.path.strip("/") or parts.query:
         raise BenchError(
             f"{url!r} is not a valid endpoint",
-            next_step="pass only the scheme, host and port, such as --endpoint "
+            next_step="pass only the scheme, host and port, such as --url "
             "http://127.0.0.1:9000; use --bucket for the bucket",
         )
     return parts.hostname, port or _PORTS[parts.scheme], parts.scheme == "https"

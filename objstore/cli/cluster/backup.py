@@ -61,7 +61,7 @@ def restore_copy(file: Path, directory: Path) -> SavedControl:
     except (CorruptRecord, UnknownFormat) as error:
         raise StartupError(
             f"{file} is not a control store backup, or is damaged: {error}",
-            next_step="use a file written by `objstore-node cluster backup`",
+            next_step="use a file written by `objstore-node cluster control-store save`",
         ) from error
     if not directory.is_dir():
         raise StartupError(

@@ -12,7 +12,7 @@ from typing import Literal
 import click
 
 from objstore.cli.errors import print_failure, print_startup_error
-from objstore.cli.options import PATH, config_option, hidden_alias, json_option
+from objstore.cli.options import PATH, config_option, duration, hidden_alias, json_option
 from objstore.cli.output import echo, echo_json, restrict_output_file
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -59,7 +59,7 @@ Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has 
 
 \b
 Example:
-  objstore-node cluster wait --timeout 600
+  objstore-node cluster wait --timeout 10m
 """
 _REPAIRS_NOTE = (
     "Note: objects that were written during an outage may still lack full redundancy. "
@@ -147,8 +147,8 @@ cluster secret, so keep a copy of that too. Master keys are in plaintext, unless
 
 \b
 Examples:
-  objstore-node cluster backup cluster.bak
-  objstore-node cluster backup cluster.bak --config /etc/objstore.toml --json
+  objstore-node cluster control-store save cluster.bak
+  objstore-node cluster control-store save cluster.bak --config /etc/objstore.toml --json
 """
 _HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
 
@@ -159,7 +159,7 @@ To restore a backup from `objstore-node backup`, use `objstore-node restore`.
 
 \b
 Example:
-  objstore-node cluster restore cluster.bak /mnt/a
+  objstore-node cluster control-store load cluster.bak /mnt/a
 """
 _HELP_OF_RECOVER = """Restore service after etcd or the catalog has permanently lost its majority.
 
@@ -261,8 +261,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 @cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=0),
-    metavar="SECONDS",
+    type=duration(),
     help="Give up after this time.  [default: never]",
 )
 @node_options
@@ -366,10 +365,20 @@ def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
 
 
-@cluster.command(help=_HELP_OF_BACKUP, short_help="Back up the control store, without objects.")
+@cluster.group("control-store", short_help="Save or load the control store, without objects.")
+def control_store() -> None:
+    """Save the control store to a file, or load it from one. For a backup with objects, use `objstore-node backup`.
+
+    \b
+    Example:
+      objstore-node cluster control-store save cluster.bak
+    """  # noqa: D301 - what click reads
+
+
+@control_store.command(help=_HELP_OF_BACKUP, short_help="Save the control store to a file.")
 @click.argument("file", type=PATH)
 @node_options
-def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
+def save(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 
     try:
@@ -387,11 +396,11 @@ def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | Non
     return 0
 
 
-@cluster.command(help=_HELP_OF_RESTORE, short_help="Restore the control store on a node.")
+@control_store.command(help=_HELP_OF_RESTORE, short_help="Load a saved control store on a node.")
 @json_option
 @click.argument("file", type=PATH)
 @click.argument("directory", metavar="DIR", type=PATH)
-def restore(*, file: Path, directory: Path, is_json: bool) -> int:
+def load(*, file: Path, directory: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 
     try:
@@ -511,3 +520,5 @@ def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 
 cluster.add_command(hidden_alias(throttle, "pace"))
 cluster.add_command(hidden_alias(pause, "stop"))
+cluster.add_command(hidden_alias(save, "backup"))
+cluster.add_command(hidden_alias(load, "restore"))

@@ -177,5 +177,5 @@ def _require_unreserved(bucket: BucketRecord, command: Command) -> None:
     if any(is_reserved(bucket, one) for one in keys) and not isinstance(command, _PROTECTING):
         raise AccessDenied(
             "This object is the catalog of an Iceberg warehouse. To change or delete it, first run "
-            f"`objstore-node warehouse disable {bucket.name}`."
+            f"`objstore-node warehouse remove {bucket.name}`."
         )

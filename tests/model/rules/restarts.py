@@ -18,7 +18,7 @@ READING_COMMANDS = [
     "pitr window {bucket}",
     "pitr status {bucket}",
     "search {bucket}",
-    "master-keys list",
+    "master-key list",
     "scrub status",
     "user list",
 ]

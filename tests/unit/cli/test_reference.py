@@ -20,10 +20,12 @@ def test_the_reference_page_is_current() -> None:
     assert PAGE.read_text(encoding="utf-8") == cli_page(), "docs/cli.md is stale: run `make docs`"
 
 
-@pytest.mark.parametrize("name", [name for name, one in COMMANDS.items() if not one.hidden])
+@pytest.mark.parametrize("name", dict(commands(with_aliases=False)))
 def test_help_describes_each_option_and_has_valid_examples(name) -> None:
     command = COMMANDS[name]
-    assert [o.name for o in command.params if isinstance(o, click.Option) and not o.help] == []
+    assert [
+        o.name for o in command.params if isinstance(o, click.Option) and not (o.help or o.hidden)
+    ] == []
     lines = command.help.replace("\\\n", " ").splitlines()
     examples = [line for line in lines if line.strip().startswith(f"objstore-node {name}")]
     assert examples
@@ -46,6 +48,6 @@ def test_help_describes_each_option_and_has_valid_examples(name) -> None:
 def test_a_former_name_is_a_hidden_alias(former, current) -> None:
     assert COMMANDS[former].callback is COMMANDS[current].callback
     *group, name = former.split()
-    listing = CliRunner().invoke(cli, [*group, "--help"]).output.partition("Commands:")[2]
+    listing = CliRunner().invoke(cli, [*group, "--help"]).output.partition("Options:")[2]
     assert f"\n  {current.split()[-1]} " in listing
     assert f"\n  {name} " not in listing

@@ -5,11 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from objstore.config.settings import Settings
-from objstore.config.sources import load_settings, parse_bytes, parse_seconds
+from objstore.config.sources import load_settings
 from objstore.model.startup import StartupError
 
 
@@ -250,27 +248,3 @@ def test_faulty_users_are_refused_without_showing_secrets(tmp_path, table, compl
     text = causes(tmp_path, f"[[users]]\n{table}")
     assert complaint in text
     assert '"c"' not in text
-
-
-@given(
-    st.integers(0, 1 << 50),
-    st.sampled_from([("", 1), ("KiB", 1024), (" MiB", 1 << 20), ("GB", 10**9)]),
-)
-def test_sizes_mean_what_their_units_say(number, unit) -> None:
-    """1 KiB is 1,024 bytes and 1 KB is 1,000; guessing costs space or refuses writes."""
-    assert parse_bytes(f"{number}{unit[0]}") == number * unit[1]
-
-
-@pytest.mark.parametrize("text", ["", "x", "-1", "1 furlong", "1.5.2", "0.0001", "٣"])
-def test_what_is_no_size_is_refused(text) -> None:
-    """A size that is read as something else than written is worse than none."""
-    with pytest.raises(ValueError, match="is not"):
-        parse_bytes(text)
-
-
-@pytest.mark.parametrize(
-    ("text", "seconds"), [("30", 30), ("250ms", 0.25), ("5m", 300), ("12h", 43200), ("7d", 604800)]
-)
-def test_durations_mean_what_their_units_say(text, seconds) -> None:
-    """`m` is minutes and `ms` is milliseconds."""
-    assert parse_seconds(text) == seconds

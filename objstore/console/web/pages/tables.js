@@ -61,7 +61,7 @@ function Warehouses() {
           Empty,
           { icon: "bucket", title: t("tables.no-warehouses") },
           h("p", null, t("tables.start")),
-          h("code", null, "objstore-node warehouse create BUCKET"),
+          h("code", null, "objstore-node warehouse add BUCKET"),
         ),
   );
 }

@@ -31,12 +31,12 @@ AT = "2025-06-15T15:06:41Z"
 READING = [
     *("warehouse list", "warehouse show box"),
     "warehouse rollback box db.t --snapshot first --dry-run",
-    *("access denied", "access refused", "account list", "bucket list", "clock", "status"),
+    *("access denied", "account list", "bucket list", "clock", "status"),
     *("access explain --user eve --action s3:GetObject box/due", "account quota press"),
-    *("bucket policy box", "bucket quota box", "explain box due", "locate box due"),
-    *("key list eve", "lifecycle preview box", "master-keys list", "master-keys status"),
+    *("bucket policy box", "bucket quota box", "locate box due"),
+    *("key list eve", "lifecycle preview box", "master-key list", "master-key status"),
     *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
-    *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
+    *("policy list", "report status box", "scrub list", "scrub status", "search box"),
     *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
     *("replication status kept", "replication verify kept", "tolerance", "tolerance 1 --dry-run"),
     *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
@@ -54,15 +54,15 @@ EXIT_CODES = {
     "replication verify": 2,
 }
 CHANGING = {
-    *("warehouse create", "warehouse disable"),
+    *("warehouse add", "warehouse remove"),
     *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
-    *("bucket remove", "key add", "key remove", "master-keys create", "master-keys protect"),
-    *("master-keys rewrap", "master-keys rotate", "pitr cancel", "policy add", "policy attach"),
-    *("policy detach", "reports run", "scrub cancel", "scrub pause", "scrub resume"),
+    *("bucket remove", "key add", "key remove", "master-key add", "master-key protect"),
+    *("master-key rewrap", "master-key rotate", "pitr cancel", "policy add", "policy attach"),
+    *("policy detach", "report start", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
-    *("user add", "user remove", "resume", "scrub dismiss", "replication resync"),
+    *("user add", "user remove", "job resume", "scrub dismiss", "replication resync"),
     *("ldap attach", "ldap detach"),
-    *("snapshot create", "snapshot delete", "snapshot schedule set", "snapshot schedule remove"),
+    *("snapshot add", "snapshot remove", "snapshot schedule set", "snapshot schedule remove"),
 }
 """Commands that have no reading form."""
 LIFECYCLE = (
@@ -91,6 +91,8 @@ BOOKKEEPING = ("partitions", "results", "replicas", "replica_log")
 
 def admin_commands(command=cli, words=()):
     """Yield the name and the options of each command that can open a stopped store."""
+    if command.hidden:
+        return
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
@@ -216,7 +218,7 @@ def test_a_command_runs_only_the_task_that_it_names(offline, tmp_path, closed_ad
     assert "server is stopped" in offline("scrub start", data).stderr
     assert "ServerStopped" in offline("scrub status --wait", data).stderr
     assert "complete" in offline("scrub start --wait", data).stdout
-    assert "The rewrap job has ended" in offline("master-keys rotate", data).stdout
+    assert "The rewrap job has ended" in offline("master-key rotate", data).stdout
     assert "1 restored" in offline(f"pitr restore kept --at {AT} --no-wait", data).stdout
     second = json.loads(offline("reports status box --json", data).stdout)["inventories"][1]
     assert "Last report: 1 row" in offline("reports run box first --wait", data).stdout
@@ -303,12 +305,12 @@ def test_a_command_uses_the_settings_of_the_server(offline, tmp_path, monkeypatc
 
     anyio.run(serve)
     before = content(data)
-    for line in ("master-keys create invoices", "master-keys rotate"):
+    for line in ("master-key add invoices", "master-key rotate"):
         assert "kms_secret_key_file, which this command lacks" in offline(line, data).stderr
     assert content(data) == before
     monkeypatch.setenv("OBJSTORE_KMS_SECRET_KEY_FILE", str(secret))
-    assert ":eu-west-1:" in offline("master-keys create invoices", data).stdout
-    assert "main is now" in offline("master-keys rotate", data).stdout
+    assert ":eu-west-1:" in offline("master-key add invoices", data).stdout
+    assert "main is now" in offline("master-key rotate", data).stdout
     assert anyio.run(serve)["is_beside_data"] is False
 
 

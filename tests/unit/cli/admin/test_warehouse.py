@@ -22,28 +22,28 @@ from tests.kit.clients.restore import RestoreClient
 
 def test_a_warehouse_is_created_shown_and_disabled(command, name, http_server):
     http_server.client("iam").create_user(UserName=f"iceberg-{name}")  # An interrupted run.
-    assert f"user remove iceberg-{name}" in command(f"warehouse create {name}").stderr
-    assert command(f"warehouse create {name} --client duckdb").return_value == 1
+    assert f"user remove iceberg-{name}" in command(f"warehouse add {name}").stderr
+    assert command(f"warehouse add {name} --client duckdb").return_value == 1
     command(f"user remove iceberg-{name}")
-    created = command(f"warehouse create {name} --client pyiceberg --credential-hours 0.5")
+    created = command(f"warehouse add {name} --client pyiceberg --credential-hours 0.5")
     (settings,) = yaml.safe_load(created.stdout)["catalog"].values()
     assert (settings["uri"], settings["warehouse"]) == (
         f"{http_server.endpoint_url}/_iceberg",
         name,
     )
     assert settings["credential"].partition(":")[0] in command(f"key list iceberg-{name}").stdout
-    again = command(f"warehouse create {name}")
+    again = command(f"warehouse add {name}")
     assert settings["credential"] in again.stdout
     assert "ACCESS_KEY:SECRET_KEY" in command(f"warehouse show {name} --client spark").stdout
-    assert json.loads(command(f"warehouse create {name} --no-user --json").stdout)["user"] is None
+    assert json.loads(command(f"warehouse add {name} --no-user --json").stdout)["user"] is None
     assert "last 0.5 h" in command(f"warehouse show {name}").stdout
     assert name in command("warehouse list").stdout.split()
-    assert "no longer" in command(f"warehouse disable {name}").stdout
-    assert "Nothing was changed" in command(f"warehouse disable {name}").stdout
+    assert "no longer" in command(f"warehouse remove {name}").stdout
+    assert "Nothing was changed" in command(f"warehouse remove {name}").stdout
     assert name not in json.loads(command("warehouse list --json").stdout)["buckets"]
     missing = command(f"warehouse show {name}")
     assert (missing.return_value, missing.stderr.partition(":")[0]) == (1, "NoSuchWarehouse")
-    assert command("warehouse create Not/Valid").return_value == 1
+    assert command("warehouse add Not/Valid").return_value == 1
 
 
 def test_a_settings_file_is_private_and_loses_no_secret(command, name, tmp_path):
@@ -51,7 +51,7 @@ def test_a_settings_file_is_private_and_loses_no_secret(command, name, tmp_path)
     file.write_text("catalog:\n  other:\n    token: abc\n")
 
     def save():
-        result = command(f"warehouse create {name} --client pyiceberg --output settings")
+        result = command(f"warehouse add {name} --client pyiceberg --output settings")
         assert (result.return_value, result.stdout) == (0, ""), result.output
         other, own = yaml.safe_load(file.read_text())["catalog"].values()
         assert (other, file.stat().st_mode & 0o777) == ({"token": "abc"}, 0o600)
@@ -59,7 +59,7 @@ def test_a_settings_file_is_private_and_loses_no_secret(command, name, tmp_path)
 
     first = save()
     command(f"key remove {user} {first.partition(':')[0]}")
-    assert f"key add {user}" in command(f"warehouse create {name}").stderr
+    assert f"key add {user}" in command(f"warehouse add {name}").stderr
     second = save()
     assert second != first
     assert first in file.read_text()
@@ -70,9 +70,9 @@ def test_a_settings_file_is_private_and_loses_no_secret(command, name, tmp_path)
     command(f"key remove {user} {second.partition(':')[0]}")
     command(f"key add {user}")
     before = file.read_text()
-    assert f"key remove {user}" in command(f"warehouse create {name} --client duckdb").stderr
+    assert f"key remove {user}" in command(f"warehouse add {name} --client duckdb").stderr
     for path in ("settings", "missing/file", "/dev/null"):
-        failed = command(f"warehouse create {name} --client duckdb --output {path} --no-user")
+        failed = command(f"warehouse add {name} --client duckdb --output {path} --no-user")
         assert (failed.return_value, failed.stderr.partition(":")[0]) == (1, "CannotSave")
     assert file.read_text() == before
 

@@ -186,7 +186,7 @@ def test_nobody_there_is_told_with_a_next_step(nobody) -> None:
 
     with pytest.raises(BenchError, match="does not respond") as refusal:
         asyncio.run(scenario())
-    assert "--endpoint" in refusal.value.next_step
+    assert "--url" in refusal.value.next_step
 
 
 def test_sending_on_a_closed_connection_is_our_fault() -> None:

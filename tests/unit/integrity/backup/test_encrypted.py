@@ -117,7 +117,7 @@ def test_the_default_ring_is_in_the_backup_until_it_is_protected(tmp_path):
         assert "beside the data" in run("status", server=server)
         assert "in plaintext" in run("backup", data, "--to", tmp_path / "to")
     with serve(data, key) as server:
-        assert "master-keys protect" in run("status", server=server, code=1)
+        assert "master-key protect" in run("status", server=server, code=1)
         run("protect", "--yes", server=server)
         assert "1 data key rewrapped" in run("status", "--wait", server=server)
         assert "objstore-default is now at version 3" in run("rotate", server=server)

@@ -1,0 +1,107 @@
+"""The decorator that defines an admin command. Slow imports are deferred, so that `--help` is fast."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial, wraps
+from inspect import signature
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
+
+import click
+
+from objstore.cli.errors import RequestError, print_startup_error
+from objstore.cli.options import PATH, config_option, json_option
+from objstore.cli.output import echo
+from objstore.model.startup import StartupError
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["admin_command"]
+
+P = ParamSpec("P")
+
+_SHARED: Final = """
+
+Uses the running server, or opens the data directories itself if the server is stopped.
+"""
+
+
+def admin_command(
+    group: click.Group,
+    name: str,
+    summary: str,
+    examples: str,
+    *,
+    reads: bool | Callable[[Mapping[str, Any]], bool] = False,
+) -> Callable[[Callable[Concatenate[AdminClient, P], Awaitable[int | None]]], click.Command]:
+    """Return a decorator that registers a function as a command and passes it a client for the store.
+
+    Every command has --json. A function that prints anything takes `is_json`; for the others, the output is `{"ok": true}`.
+    `reads` says whether the command only reads, always or for the given parameters. So does every --dry-run. On a stopped
+    store, the changes of such a command to the control store are discarded.
+    """
+
+    def make(
+        function: Callable[Concatenate[AdminClient, P], Awaitable[int | None]],
+    ) -> click.Command:
+        is_silent = "is_json" not in signature(function).parameters
+
+        @wraps(function)
+        def run(
+            *, data: tuple[Path, ...], url: str | None, config: Path | None, **given: Any
+        ) -> int:
+            is_reading = bool(given.get("dry_run")) or (reads(given) if callable(reads) else reads)
+            reports_success = is_silent and given.pop("is_json")
+            work: Callable[..., Awaitable[int | None]] = partial(function, **given)  # type: ignore[call-arg]  # click knows them
+            code = _run(work, data, url, config, reads=is_reading)
+            if reports_success and code == 0:
+                echo('{"ok": true}')
+            return code
+
+        text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
+        decorated = config_option(json_option(run))
+        decorated = click.option(
+            "--url", metavar="URL", help="S3 endpoint of the server.  [default: from the settings]"
+        )(decorated)
+        decorated = click.option(
+            "--data",
+            multiple=True,
+            type=PATH,
+            metavar="DIR",
+            help="Data directory of the store (repeatable).  [default: from the settings]",
+        )(decorated)
+        short_help = summary.partition("\n")[0]
+        return group.command(name, help=text, short_help=short_help)(decorated)
+
+    return make
+
+
+def _run(
+    work: Callable[[AdminClient], Awaitable[int | None]],
+    data: tuple[Path, ...],
+    url: str | None,
+    config: Path | None,
+    *,
+    reads: bool,
+) -> int:
+    import asyncio  # noqa: PLC0415 - see the module docstring
+
+    from objstore.cli.admin.client import administration  # noqa: PLC0415
+
+    async def main() -> int:
+        async with administration(data, url=url, config=config, is_reading=reads) as client:
+            try:
+                return await work(client) or 0
+            except RequestError as error:
+                echo(f"{error.code}: {error}", err=True)
+                return 1
+            except UnicodeEncodeError:
+                echo("InvalidArgument: An argument is not valid UTF-8.", err=True)
+                return 1
+
+    try:
+        return asyncio.run(main())
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cannot reach the store:")

@@ -1,0 +1,48 @@
+"""The question before an irreversible command. A person at a terminal is asked, and a script never is."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Final
+
+import click
+
+from objstore.config.text import printable
+from objstore.model.startup import EXIT_STARTUP_ERROR
+
+__all__ = ["confirm", "yes_option"]
+
+yes_option: Final = click.option(
+    "--yes",
+    is_flag=True,
+    expose_value=False,
+    callback=lambda context, _option, is_given: context.meta.update(yes=is_given),
+    help="Do not ask for confirmation. Scripts are never asked.",
+)
+
+
+def confirm(consequence: str) -> None:
+    """Show what cannot be undone, and end the command unless the user agrees. The command must have `yes_option`."""
+    context, is_visible = click.get_current_context(), sys.stderr.isatty() or sys.stdout.isatty()
+    if context.meta["yes"] or not (sys.stdin.isatty() and is_visible) or _is_run_by_script():
+        return
+    if not click.confirm(f"{printable(consequence)} Continue?", err=sys.stderr.isatty()):
+        click.echo("Nothing was changed.", err=True)
+        context.exit(EXIT_STARTUP_ERROR)
+
+
+def _is_run_by_script() -> bool:
+    """Return whether a script that was started on this terminal runs the command.
+
+    An interactive shell gives each command its own process group, and a script does not. Neither does a wrapper such as `sudo`
+    or `uv run`, but its own command line contains our arguments.
+    """
+    try:
+        os.tcgetpgrp(0)  # Process groups tell nothing unless this is the controlling terminal.
+        parent = Path(f"/proc/{os.getppid()}/cmdline").read_bytes()
+        shares_group = os.getpgid(os.getppid()) == os.getpgrp()
+    except OSError:
+        return False
+    return shares_group and not all(os.fsencode(word) in parent for word in sys.argv[1:3])
