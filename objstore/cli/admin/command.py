@@ -54,7 +54,7 @@ def admin_command(
         ) -> int:
             is_reading = bool(given.get("dry_run")) or (reads(given) if callable(reads) else reads)
             reports_success = is_silent and given.pop("is_json")
-            work: Callable[..., Awaitable[int | None]] = partial(function, **given)  # type: ignore[call-arg]  # click knows them
+            work: Callable[..., Awaitable[int | None]] = partial(function, **given)
             code = _run(work, data, url, config, reads=is_reading)
             if reports_success and code == 0:
                 echo('{"ok": true}')

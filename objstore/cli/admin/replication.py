@@ -125,9 +125,6 @@ async def resync(client: AdminClient, bucket: str, destination: str) -> None:
 @click.option("--prefix", default="", metavar="PREFIX", help="Only keys with this prefix.")
 @click.option("--deep", is_flag=True, help="Read every body, even if the stored digests match.")
 @click.option("--current-only", is_flag=True, help="Ignore noncurrent versions.")
-@click.option(
-    "--json", "is_json", is_flag=True, help="Print differences and summaries as JSON lines."
-)
 async def verify(
     client: AdminClient, /, *, bucket: str, destination: str, is_json: bool, **request: Any
 ) -> int:

@@ -94,7 +94,6 @@ async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
 @_snapshot
 @click.argument("other", required=False)
 @click.option("--prefix", default="", metavar="PREFIX", help="Compare only keys with this prefix.")
-@click.option("--json", "is_json", is_flag=True, help="Print one JSON object for each key.")
 async def diff(
     client: AdminClient, bucket: str, name: str, other: str | None, prefix: str, *, is_json: bool
 ) -> None:
