@@ -1,7 +1,7 @@
 """Static files of the console: the page and its modules.
 
 Module URLs contain a hash of all modules, so browsers cache them for a year and never mix two versions. Files are served from a
-snapshot in memory. Otherwise an upgrade under a running server would put new content at the old immutable URLs.
+copy in memory. Otherwise an upgrade under a running server would put new content at the old immutable URLs.
 """
 
 from __future__ import annotations
@@ -57,21 +57,21 @@ class _File(NamedTuple):
 
 
 class Assets(StaticFiles):
-    """Serves `/` and `/assets/HASH/NAME`. With `reload`, each request for the page takes a new snapshot."""
+    """Serves `/` and `/assets/HASH/NAME`. With `reload`, each request for the page reads the files again."""
 
     def __init__(self, *, reload: bool) -> None:
         super().__init__()
         self._reload = reload
-        self._files = _snapshot()
+        self._files = _read_files()
 
     def get_path(self, scope: Scope) -> str:
-        """Return the URL path without normalizing it. It is only a key of the snapshot."""
+        """Return the URL path without normalizing it. It is only a key of the copy in memory."""
         return str(scope["path"])
 
     def lookup_path(self, path: str) -> tuple[str, os.stat_result | None]:
-        """Find a file in the snapshot. Starlette calls this in a worker thread."""
+        """Find a file in memory. Starlette calls this in a worker thread."""
         if self._reload and path == "/":
-            self._files = _snapshot()
+            self._files = _read_files()
         file = self._files.get(path)
         return path, None if file is None else file.stat
 
@@ -91,7 +91,7 @@ class Assets(StaticFiles):
         return Response(file.content, status_code, file.headers, file.media_type)
 
 
-def _snapshot() -> dict[str, _File]:
+def _read_files() -> dict[str, _File]:
     """Read all files and return them by URL path."""
     paths = {path.relative_to(WEB).as_posix(): path for path in WEB.rglob("*") if path.is_file()}
     page = paths.pop(PAGE_NAME, None)

@@ -25,7 +25,7 @@ _LARGE_BYTES: Final = 4 * MIB
 
 
 class BucketPass:
-    """Call `scan`, `start` and `finish`. `has_snapshot` lists the whole destination instead of each changed key."""
+    """Call `scan`, `start` and `finish`. `has_listing` lists the whole destination instead of each changed key."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class BucketPass:
         source: Source,
         destination: RemoteBucket,
         *,
-        has_snapshot: bool,
+        has_listing: bool,
         recheck: bool,
     ) -> None:
         self.name = destination.name
@@ -46,7 +46,7 @@ class BucketPass:
         self._source, self._destination = source, destination
         self._remote = source if isinstance(source, RemoteBucket) else None
         self._filter_name = self._remote.name if self._remote else self.name
-        self._has_snapshot = has_snapshot
+        self._has_listing = has_listing
         self._is_read_only = self._options.is_read_only
         shared = self._journal, self._report, context.retry
         self._setup = BucketSetup(self._remote, destination, *shared, self._options, context.clock)
@@ -72,13 +72,13 @@ class BucketPass:
             self._pair.exists = False
             if self._options.verify:
                 self._report.fail(self.name, b"", "the bucket is missing", differences=["missing"])
-        if self._remote and self._pair.exists and self._has_snapshot:
+        if self._remote and self._pair.exists and self._has_listing:
             await require_other_bucket(self._remote, self._destination, self._context.retry)
         await self._list_source()
         if not self._pair.exists and not self._is_read_only:
             await self._setup.create()
-            self._pair.exists = self._has_snapshot = True
-        if self._has_snapshot and self._pair.exists:
+            self._pair.exists = self._has_listing = True
+        if self._has_listing and self._pair.exists:
             async for page in self._destination.pages():
                 self._journal.add_listing("present", self.name, self._included(page))
         self._pair.recheck = self._pair.recheck and not self._source.lists_attributes
@@ -86,7 +86,7 @@ class BucketPass:
             self._journal.queue_all(self.name)
         else:
             self._journal.queue_changed(
-                self.name, has_snapshot=self._has_snapshot, everything=self._pair.recheck
+                self.name, has_listing=self._has_listing, everything=self._pair.recheck
             )
 
     async def start(self, scheduler: Scheduler) -> None:
@@ -95,18 +95,18 @@ class BucketPass:
         large = self._journal.split_large(self.name, _LARGE_BYTES)
         scheduler.submit(
             self.name,
-            self._jobs(self._journal.work(self.name), has_snapshot=self._has_snapshot),
-            self._jobs(large, has_snapshot=False),
+            self._jobs(self._journal.work(self.name), has_listing=self._has_listing),
+            self._jobs(large, has_listing=False),
         )
 
     async def finish(self) -> None:
         if not self._options.verify and self.is_complete and not self._pair.has_outage:
             await self._setup.after_objects()
 
-    def _jobs(self, queue: Iterator[Work], *, has_snapshot: bool) -> Iterator[Job]:
+    def _jobs(self, queue: Iterator[Work], *, has_listing: bool) -> Iterator[Job]:
         async def run(work: Work) -> str:
             job = KeyImport(self._context, self._pair, work.key, work.listed)
-            failure = await job.run(has_snapshot=has_snapshot)
+            failure = await job.run(has_listing=has_listing)
             # A key that is in flight while a later pass counts its backlog can be subtracted twice.
             progress.versions_left = max(0, progress.versions_left - work.versions)
             progress.bytes_left = max(0, progress.bytes_left - work.size)

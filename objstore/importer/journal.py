@@ -44,7 +44,7 @@ _OTHERWISE_CHANGED: Final = f"""
 INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM claims c WHERE bucket = :bucket AND (:everything
     OR NOT EXISTS (SELECT 1 FROM listed v WHERE {_SAME}
         AND coalesce(v.tags, c.tags) = c.tags AND coalesce(v.lock, c.lock) = c.lock)
-    OR :has_snapshot AND NOT EXISTS (SELECT 1 FROM present v WHERE {_SAME} AND v.etag = c.stored_etag
+    OR :has_listing AND NOT EXISTS (SELECT 1 FROM present v WHERE {_SAME} AND v.etag = c.stored_etag
         AND v.size = c.size AND (v.version_id != 'null' OR v.mtime / 1000 <= c.stored_mtime / 1000)));
 INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM suspects WHERE bucket = :bucket"""
 _SPLIT_LARGE: Final = """
@@ -224,9 +224,9 @@ class Journal:
         query = "SELECT 1 FROM listed WHERE bucket = ? AND version_id != 'null' LIMIT 1"
         return bool(self._run(query, (bucket,)).get)
 
-    def queue_changed(self, bucket: str, *, has_snapshot: bool, everything: bool) -> None:
+    def queue_changed(self, bucket: str, *, has_listing: bool, everything: bool) -> None:
         """Queue the keys for which the listings differ from the claims."""
-        values = {"bucket": bucket, "has_snapshot": has_snapshot, "everything": everything}
+        values = {"bucket": bucket, "has_listing": has_listing, "everything": everything}
         self._run(f"{_UNCOPIED}; {_OTHERWISE_CHANGED}", values)
 
     def queue_all(self, bucket: str) -> None:

@@ -70,27 +70,27 @@ class KeyImport:
         self._kept: dict[str, Pair] = {}
         self._stamps = {claim.version.source_id for claim in self._claims if claim.is_done}
 
-    async def run(self, *, has_snapshot: bool) -> str:
-        """Return the reason of the last failure, if any. `has_snapshot` says that the journal has the destination's listing."""
+    async def run(self, *, has_listing: bool) -> str:
+        """Return the reason of the last failure, if any. `has_listing` says that the journal has the destination's listing."""
         try:
-            await self._look(has_snapshot=has_snapshot)
+            await self._look(has_listing=has_listing)
         except _ITEM_ERRORS as error:
             await self._fail("", error)
         else:
             await (self._verify_all() if self._options.verify else self._import_all())
         return self._failure
 
-    async def _look(self, *, has_snapshot: bool) -> None:
+    async def _look(self, *, has_listing: bool) -> None:
         key, listed, destination = self._key, self._listed, self._buckets.destination
         if len(key) > KEY_BYTES_MAX or key.decode(errors="replace").encode() != key:
             reason = "a key must be valid UTF-8 of at most 1,024 bytes; rename it at the source"
             raise ItemError(reason, ["missing"])
         if any(version.obstacle == INVALID_ENTRY for version in listed):
             raise ItemError(INVALID_ENTRY)
-        # A client's write after the snapshot is newer than every version from before the snapshot, and so stays current.
+        # A client's write after the listing is newer than every version from before the listing, and so stays current.
         is_old = all(version.mtime < destination.listed_at for version in listed)
         is_first = not self._options.overwrite and not self._claims
-        if self._options.is_read_only or (has_snapshot and is_old and is_first):
+        if self._options.is_read_only or (has_listing and is_old and is_first):
             present = self._journal.history("present", self._name, key)
         else:
             present = await destination.history(key)

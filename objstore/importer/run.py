@@ -163,7 +163,7 @@ class _Importer:
                 context,
                 source,
                 target,
-                has_snapshot=target.name not in self._settled,
+                has_listing=target.name not in self._settled,
                 recheck=recheck,
             )
             for source, target in await self._buckets()

@@ -17,7 +17,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from objstore.cluster.control.lineage import STAMPS, Fork, Snapshot
+from objstore.cluster.control.lineage import STAMPS, ControlDump, Fork
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.consensus import Epoch
 from objstore.iam.records import PREFIX as IAM
@@ -49,7 +49,7 @@ class Merge(NamedTuple):
     conflicts: list[str]
 
 
-def merge(mirror: Snapshot, etcd: Snapshot, fork: Fork, keep: Side | None = None) -> Merge:
+def merge(mirror: ControlDump, etcd: ControlDump, fork: Fork, keep: Side | None = None) -> Merge:
     """Return the writes that give etcd the changes of the mirror. `keep` decides all conflicts."""
     result = Merge({}, [])
     for key in sorted(mirror.items.keys() | etcd.items.keys()):
@@ -72,17 +72,17 @@ def merge(mirror: Snapshot, etcd: Snapshot, fork: Fork, keep: Side | None = None
     return result
 
 
-def _value(state: Snapshot, key: str) -> bytes | None:
+def _value(state: ControlDump, key: str) -> bytes | None:
     item = state.items.get(key)
     return None if item is None else item.value
 
 
-def _is_old(state: Snapshot, fork: int, key: str) -> bool:
+def _is_old(state: ControlDump, fork: int, key: str) -> bool:
     item = state.items.get(key)
     return item is not None and item.revision <= fork
 
 
-def _has_changed(state: Snapshot, fork: int, key: str, *, is_old: bool) -> bool:
+def _has_changed(state: ControlDump, fork: int, key: str, *, is_old: bool) -> bool:
     """`is_old` says that the other side has a version from before the fork, so a missing item was deleted."""
     item = state.items.get(key)
     if item is not None:

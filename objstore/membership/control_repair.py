@@ -17,7 +17,7 @@ import structlog
 from objstore.cluster.control.etcd_mirror import ControlSource
 from objstore.cluster.control.lineage import (
     SESSIONS,
-    Snapshot,
+    ControlDump,
     contains,
     find_fork,
     make_stamp,
@@ -68,7 +68,7 @@ class ControlRepair:
         """The buckets that were written back, until `RestoredBuckets` has reopened them."""
         self._source = source
         self._repairing = asyncio.Lock()
-        self._blocked: Snapshot | None = None
+        self._blocked: ControlDump | None = None
         """The mirror whose repair has conflicts."""
         self._conflicts: list[str] = []
         self._attempted_s = 0.0
@@ -90,7 +90,7 @@ class ControlRepair:
         is_recent = self._repaired_s is not None and _now_s() - self._repaired_s < _NOTICE_S
         return _REPAIRED_NOTICE if is_recent else ""
 
-    async def repair(self, mirror: Snapshot, keep: Side | None = None) -> bool:
+    async def repair(self, mirror: ControlDump, keep: Side | None = None) -> bool:
         """Write back what has no conflict. Return whether etcd now has all changes of the mirror. Raises `Unavailable`."""
         async with self._repairing:
             try:
@@ -110,8 +110,8 @@ class ControlRepair:
         conflicts = self._conflicts
         return Resolution(conflicts, keep is not None and await self.repair(blocked, keep))
 
-    async def _attempt(self, mirror: Snapshot, keep: Side | None) -> list[str]:
-        etcd = Snapshot.of(*await self._source.snapshot())
+    async def _attempt(self, mirror: ControlDump, keep: Side | None) -> list[str]:
+        etcd = ControlDump.of(*await self._source.dump())
         if etcd.cluster != mirror.cluster or etcd.recoveries < mirror.recoveries:
             raise Unavailable("etcd does not hold the current data of this cluster")
         if contains(etcd, mirror):
@@ -138,7 +138,7 @@ class ControlRepair:
             _log.warning("control_store_repaired", items=len(writes))
         return conflicts
 
-    async def _write(self, etcd: Snapshot, writes: dict[str, bytes | None], record: str) -> None:
+    async def _write(self, etcd: ControlDump, writes: dict[str, bytes | None], record: str) -> None:
         session, sessions = os.urandom(8).hex(), dict(etcd.sessions)
         unfinished = Precondition(record, 0)
         for key, value in writes.items():

@@ -19,7 +19,7 @@ from typing import Final, Protocol
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror, Relay
-from objstore.cluster.control.lineage import Snapshot
+from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ETCD_UNREACHABLE, public_error
 from objstore.cluster.control.store import Item
@@ -63,7 +63,7 @@ class Repairer(Protocol):
         """Whether the last attempt needs an operator's decision."""
         ...
 
-    async def repair(self, mirror: Snapshot) -> bool:
+    async def repair(self, mirror: ControlDump) -> bool:
         """Return whether etcd now has all changes of the mirror. Raises `Unavailable`."""
         ...
 
@@ -233,7 +233,7 @@ class PeerSync:
             if self._mirror.position.link != Link.DIVERGED:
                 continue
             with suppress(Unavailable):  # The repairer has logged it.
-                if await self._repairer.repair(self._mirror.snapshot()):
+                if await self._repairer.repair(self._mirror.dump()):
                     self._mirror.reconnect()
             await asyncio.sleep(_RETRY_S)
 

@@ -1,8 +1,8 @@
-"""Detection of a drive that was restored from a snapshot, which otherwise looks like a crash.
+"""Detection of a drive that was restored from a filesystem snapshot, which otherwise looks like a crash.
 
 A leader knows up to which entry each follower has acknowledged its log, and a follower knows what its leader has committed. A
 crash loses neither, so a shorter log means a rollback. The leader refills the log by itself, but the drive also lacks the shards
-written since the snapshot. Nodes keep this knowledge in memory, so a rollback while all other nodes restart goes unnoticed.
+written since it was taken. Nodes keep this knowledge in memory, so a rollback while all other nodes restart goes unnoticed.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ class Piece(msgspec.Struct, frozen=True):
     size_bytes: int
     data: bytes
     is_own: bool
-    """The export is the node's mirror, not a snapshot of etcd."""
+    """The export is the node's mirror, not a dump of etcd."""
 
 
 class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,7 +122,7 @@ PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 
 
 
 async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
-    """Download a node's mirror or a snapshot of etcd. Return the encoded export, and whether it is the mirror."""
+    """Download a node's mirror or a dump of etcd. Return the encoded export, and whether it is the mirror."""
     data, request = bytearray(), RecoveryRequest(is_own=is_own)
     while True:
         piece = await EXPORT.call(node, request)
@@ -268,7 +268,7 @@ class Recovery:
         is_own = is_own or not control.is_following  # etcd may have been rolled back.
         if not is_own:
             try:
-                revision, items = await self._source.snapshot()
+                revision, items = await self._source.dump()
             except Unavailable:
                 is_own = True
         if is_own:
@@ -372,7 +372,7 @@ class Recovery:
     async def _etcd_keys(self) -> set[str] | None:
         """Return the keys in etcd, or None if it is unavailable."""
         try:
-            _, items = await self._source.snapshot()
+            _, items = await self._source.dump()
         except Unavailable:
             return None
         return {item.key for item in items}

@@ -85,5 +85,5 @@ def test_delta_writers_race(run, bucket):
 
 @pytest.mark.parametrize("io", ["pyarrow.PyArrowFileIO", "fsspec.FsspecFileIO"])
 def test_iceberg_tables(run, bucket, io):
-    """Tables with snapshots; a writer with old metadata notices, tries again and loses nothing."""
+    """Tables with Iceberg snapshots; a writer with old metadata notices, tries again and loses nothing."""
     run("pyiceberg", bucket, f"pyiceberg.io.{io}", home="more-clients")

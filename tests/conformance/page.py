@@ -75,7 +75,7 @@ def s3_tests_section() -> list[str]:
     results = Counter(read_list(S3_TESTS_RESULTS).values())
     lines = [
         *("", "## ceph/s3-tests", ""),
-        "`make conformance S3_TESTS=DIR` runs `test_s3`, `test_headers`, `test_iam` and `test_sts` of snapshot",
+        "`make conformance S3_TESTS=DIR` runs `test_s3`, `test_headers`, `test_iam` and `test_sts` of commit",
         f"{read_title(S3_TESTS_RESULTS)}. The result of each test is in `tests/conformance/{S3_TESTS_RESULTS.name}`.",
         "",
         f"**{results[PASSED]} of {results.total()} tests pass.** The command fails if a test that used to pass no longer does.",

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.clock import SystemClock
 from objstore.integrity.backup import create as take
-from objstore.integrity.backup import snapshot as moment
+from objstore.integrity.backup import database_copy
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
 from objstore.integrity.backup.restore import restore_backup
@@ -66,7 +66,7 @@ def test_buckets_that_come_and_go_during_a_backup(server, tmp_path, monkeypatch)
         client.delete_bucket(Bucket="data")
         client.create_bucket(Bucket="later")
 
-    before_first_call(monkeypatch, moment, "_copy", replace_bucket)
+    before_first_call(monkeypatch, database_copy, "_copy", replace_bucket)
     folder = create_backup(server.directories, tmp_path / "backups").folder
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
@@ -79,7 +79,7 @@ def test_a_server_restart_during_a_backup(server, tmp_path, monkeypatch):
 
 
 def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
-    """A backup can take longer than `trash_retention_s`, and still needs what was deleted since its snapshot."""
+    """A backup can take longer than `trash_retention_s`, and still needs what was deleted since it copied the databases."""
     server.stop()
     (store,) = server.directories
     (shard,) = store.glob("shards/*/*")

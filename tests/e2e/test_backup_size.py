@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 from objstore.cli.cluster.backup_source import find_cluster
-from objstore.integrity.backup import snapshot
+from objstore.integrity.backup import database_copy
 from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
@@ -88,7 +88,7 @@ def test_the_temporary_copy_of_a_catalog_has_no_blocks_for_deallocated_pages(tmp
             "secure_delete", "ON"
         )  # Free pages read as zeros, as deallocated ones do.
         connection.execute("CREATE TABLE gone AS SELECT randomblob(40e6); DROP TABLE gone")
-    snapshot.copy_databases({"drive": (store, copy)})
+    database_copy.copy_databases({"drive": (store, copy)})
     status = (copy / "catalog.sqlite").stat()
     assert status.st_blocks * 512 < status.st_size / 4
     with closing(apsw.Connection(str(copy / "catalog.sqlite"))) as connection:

@@ -78,7 +78,7 @@ def test_a_deleted_key_stays_deleted():
         # Only node 0 sees the next changes, and then etcd loses them.
         cluster.stop(1, 2)
         etcd.stop()
-        shutil.copytree(folder / "etcd/data", folder / "snapshot")
+        shutil.copytree(folder / "etcd/data", folder / "etcd-copy")
         etcd.start()
         etcd.await_ready()
         first.delete_access_key(UserName="ben", AccessKeyId=ben[0])
@@ -86,7 +86,7 @@ def test_a_deleted_key_stays_deleted():
         cluster.stop(0)
         etcd.stop()
         shutil.rmtree(folder / "etcd/data")
-        (folder / "snapshot").rename(folder / "etcd/data")
+        (folder / "etcd-copy").rename(folder / "etcd/data")
         etcd.start()
         etcd.await_ready()
         start(1, 2)

@@ -57,8 +57,8 @@ async def merge(client, random, version_ids, key, body):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_RESTORE_HISTORIES", "4"))))
-def test_random_histories_match_snapshots(play, monkeypatch, seed):  # noqa: C901 - one branch for each kind of change
-    """The reference model is a snapshot of the bucket, taken through S3 after each step."""
+def test_random_histories_match_recorded_contents(play, monkeypatch, seed):  # noqa: C901 - one branch for each kind of change
+    """The reference model is a listing of the bucket, taken through S3 after each step."""
     random = Random(seed)
     monkeypatch.setattr(history, "PAGE_ROWS", random.choice([1, 2, 7]))
     monkeypatch.setattr(restore_job, "STEP_S", random.choice([-1, 1]))
@@ -87,21 +87,21 @@ def test_random_histories_match_snapshots(play, monkeypatch, seed):  # noqa: C90
             await merge(client, random, version_ids, key, b"before the window")
         await client.ok("PUT", keys[0], b"local")
         await client.window(HOUR_S)
-        snapshots = [(client.mark(), await client.contents())]
+        history = [(client.mark(), await client.contents())]
         for step in range(70):
             if step % 7 == 6:
-                (at, then), prefix = random.choice(snapshots), random.choice(["", "", "a", "b/"])
+                (at, then), prefix = random.choice(history), random.choice(["", "", "a", "b/"])
                 run = await client.restore(at, prefix=prefix)
                 assert (run["state"], run["exact"], run["failures"]) == ("done", True, [])
-                kept = {k: v for k, v in snapshots[-1][1].items() if not k.startswith(prefix)}
+                kept = {k: v for k, v in history[-1][1].items() if not k.startswith(prefix)}
                 restored = {k: v for k, v in then.items() if k.startswith(prefix)}
                 assert await client.contents() == kept | restored
             else:
                 await change(client, step)
-            snapshots.append((client.mark(), await client.contents()))
+            history.append((client.mark(), await client.contents()))
         await client.advance(HOUR_S + 1)
         assert (await client.window())["versions"] == 0
-        assert await client.contents() == snapshots[-1][1]
+        assert await client.contents() == history[-1][1]
 
     play(story)
 

@@ -255,7 +255,7 @@ def test_a_rebalance_moves_retired_data(store, monkeypatch, when, keeper):
 @pytest.mark.system(long=True)
 @pytest.mark.extended
 def test_retired_data_survives_the_replacement_of_every_drive(store):
-    """Each empty directory gets its replica from a snapshot, and its shards from a rebuild."""
+    """Each empty directory gets its replica from an image, and its shards from a rebuild."""
     play, directories = store
 
     async def is_settled(client):

@@ -32,7 +32,7 @@ from objstore.cluster.control.lineage import (
     SESSIONS,
     SESSIONS_KEPT,
     STAMPS,
-    Snapshot,
+    ControlDump,
     contains,
     has_write,
     make_stamp,
@@ -78,7 +78,7 @@ Relay = Callable[[EtcdCall], Awaitable[Item | None]]
 class ControlSource(Protocol):
     """The interface through which a mirror reads and writes etcd. `EtcdControlStore` implements it."""
 
-    async def snapshot(self) -> tuple[int, Sequence[Item]]:
+    async def dump(self) -> tuple[int, Sequence[Item]]:
         """Return the current revision and all items at that revision."""
         ...
 
@@ -247,9 +247,9 @@ class EtcdMirror:
             replica = await asyncio.to_thread(ControlReplica, str(path.parent), path)
             try:
                 try:
-                    known = self.snapshot()
+                    known = self.dump()
                 except (apsw.Error, CorruptRecord):
-                    known = Snapshot.of(*await self._source.snapshot())
+                    known = ControlDump.of(*await self._source.dump())
                 await replica.install_snapshot(known.items, known.revision)
                 reader = ControlReader(path)
             except BaseException:
@@ -423,13 +423,13 @@ class EtcdMirror:
 
     # --- updates between peers
 
-    def snapshot(self) -> Snapshot:
+    def dump(self) -> ControlDump:
         """Return the content of the mirror."""
         while True:
             state = self._reader.revision()
             items = self._reader.list("", after="", limit=0)
             if state == self._reader.revision():
-                return Snapshot.of(state, items)
+                return ControlDump.of(state, items)
 
     def cursor(self) -> Cursor:
         """Return how far this mirror of etcd has advanced, so that a peer can send the changes that the mirror lacks.
@@ -471,10 +471,10 @@ class EtcdMirror:
                         ]
                         changes.sort(key=lambda change: change.revision)
                         return Update(self._position.revision, changes)
-            known = self.snapshot()
+            known = self.dump()
             return Update(known.revision, items=[*known.items.values()])
 
-    async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
+    async def apply(self, cursor: Cursor, update: Update) -> ControlDump | None:
         """Update this node's etcd mirror with what a peer sent: either recent changes or a full copy of the peer's mirror.
 
         If each mirror has changes that the other lacks, apply nothing and return the peer's full copy. Otherwise return None.
@@ -490,7 +490,7 @@ class EtcdMirror:
                     self._detach()
                     await self._append(later)
                 return None
-            known, other = self._readable_snapshot(), Snapshot.of(update.revision, update.items)
+            known, other = self._readable_dump(), ControlDump.of(update.revision, update.items)
             if known.cluster not in {"", other.cluster}:
                 raise OtherCluster("the peer belongs to another cluster")
             if known.has_history and contains(known, other):
@@ -504,13 +504,13 @@ class EtcdMirror:
             await self._replace(known, other)
             return None
 
-    def _readable_snapshot(self) -> Snapshot:
-        """Return a snapshot of the etcd mirror. If the mirror is corrupt, return a placeholder that only names the cluster."""
+    def _readable_dump(self) -> ControlDump:
+        """Return a dump of the etcd mirror. If the mirror is corrupt, return a placeholder that only names the cluster."""
         try:
-            return self.snapshot()
+            return self.dump()
         except CorruptRecord:
             items = [Item(CLUSTER_KEY, self.cluster.encode(), 0), Item(RESTORED_KEY, b"0", 0)]
-            return Snapshot.of(0, items)
+            return ControlDump.of(0, items)
 
     # --- following etcd
 
@@ -544,8 +544,8 @@ class EtcdMirror:
         try:
             await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.
             async with self._writing:
-                known = self._readable_snapshot()
-                found = Snapshot.of(*await self._source.snapshot())
+                known = self._readable_dump()
+                found = ControlDump.of(*await self._source.dump())
                 self._check_identity(known, found)
                 self.problem = None
                 if not contains(found, known):
@@ -564,7 +564,7 @@ class EtcdMirror:
         self.loaded.set()
         return True
 
-    def _check_identity(self, known: Snapshot, found: Snapshot) -> None:
+    def _check_identity(self, known: ControlDump, found: ControlDump) -> None:
         if known.cluster and not found.cluster:
             raise ControlStoreUnfit(
                 "it has lost this cluster's data: run `objstore-node cluster recover`",
@@ -631,7 +631,7 @@ class EtcdMirror:
         self._last_write = changes[-1].revision
         self._advance(changes[-1].revision)
 
-    async def _replace(self, known: Snapshot, found: Snapshot) -> None:
+    async def _replace(self, known: ControlDump, found: ControlDump) -> None:
         self._set_state(_CHANGING)
         await self._replica.install_snapshot(found.items, found.revision)
         self._reloads += known.items != found.items

@@ -1,6 +1,6 @@
 """Detects etcd rollbacks, by deciding whether one copy of the control store includes every change of another. No I/O.
 
-Revision numbers cannot decide this, because an etcd that was restored from a snapshot reuses them. Instead, each connection of a
+Revision numbers cannot decide this, because an etcd that was restored from a backup reuses them. Instead, each connection of a
 node to etcd is a *session* with its own *marker* key. Every write rewrites that marker in the same transaction (`Stamp`), so the
 marker's revision is that of the session's last write. A node starts a new session whenever it reconnects, so no session writes
 both before and after a rollback.
@@ -30,8 +30,8 @@ __all__ = [
     "REPAIRS",
     "SESSIONS",
     "STAMPS",
+    "ControlDump",
     "Fork",
-    "Snapshot",
     "contains",
     "find_fork",
     "has_write",
@@ -71,14 +71,14 @@ _CODEC: Final = RecordCodec(Repair, version=1)
 
 
 @dataclass(frozen=True)
-class Snapshot:
+class ControlDump:
     """All items of etcd or of a mirror at one revision."""
 
     revision: int
     items: Mapping[str, Item]
 
     @classmethod
-    def of(cls, revision: int, items: Iterable[Item]) -> Snapshot:
+    def of(cls, revision: int, items: Iterable[Item]) -> ControlDump:
         return cls(revision, {item.key: item for item in items})
 
     @property
@@ -157,7 +157,7 @@ def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> 
     return Stamp(newest_write(sessions), writes)
 
 
-def contains(state: Snapshot, other: Snapshot) -> bool:
+def contains(state: ControlDump, other: ControlDump) -> bool:
     """Return whether `state` includes every change in `other`. Both are full copies of the same cluster's control store."""
     if not other.has_history:
         return True
@@ -171,7 +171,7 @@ def contains(state: Snapshot, other: Snapshot) -> bool:
     return is_written and _items_follow(state, other)
 
 
-def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
+def find_fork(mirror: ControlDump, etcd: ControlDump) -> Fork:
     """Return the revision at which a node's local mirror and a rolled-back etcd diverged. It may be too low, never too high."""
     shared = _last_shared_revision(mirror, etcd)
     repaired = [
@@ -182,7 +182,7 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
     return Fork(max([shared, *repaired]), shared)
 
 
-def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
+def repair_item(mirror: ControlDump, fork: Fork) -> tuple[str, bytes]:
     """Return the etcd key and value that record a repair: `mirror` supplied the writes that etcd had lost in a rollback.
 
     The key is derived from the mirror's contents, so nodes with identical mirrors produce the same record.
@@ -193,7 +193,7 @@ def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
     return REPAIRS + xxhash.xxh3_64_hexdigest(value + known.encode()), value
 
 
-def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
+def _last_shared_revision(mirror: ControlDump, etcd: ControlDump) -> int:
     if mirror.items[CLUSTER_KEY] != etcd.items.get(CLUSTER_KEY):
         return 0  # The items were copied to another etcd, whose revisions are unrelated.
     if sessions := mirror.sessions.keys() & etcd.sessions.keys():
@@ -201,8 +201,8 @@ def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
     return max(item.revision for key, item in mirror.items.items() if etcd.items.get(key) == item)
 
 
-def _items_follow(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether the etcd snapshot `state` can be a later state of the snapshot `other`, judging by their items.
+def _items_follow(state: ControlDump, other: ControlDump) -> bool:
+    """Return whether the dump `state` can be a later state of the dump `other`, judging by their items.
 
     That requires `state.revision >= other.revision`. Also, each item of `state` that was last written at or before
     `other.revision` must be identical in `other`.
@@ -219,7 +219,7 @@ def _items_follow(state: Snapshot, other: Snapshot) -> bool:
     )
 
 
-def _new_repairs(state: Snapshot, other: Snapshot) -> list[Repair]:
+def _new_repairs(state: ControlDump, other: ControlDump) -> list[Repair]:
     return [
         _CODEC.decode(item.value)
         for key, item in state.items.items()

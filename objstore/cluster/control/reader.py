@@ -17,7 +17,7 @@ from objstore.sqlite.file import open_reader
 
 __all__ = [
     "CACHE_KIB",
-    "SNAPSHOT_KEY",
+    "DUMP_KEY",
     "WATCH_ROWS_MAX",
     "ControlReader",
     "digest_of",
@@ -30,7 +30,7 @@ WATCH_ROWS_MAX: Final = 1_000
 _KEY_END: Final = "\x7f"
 """A character that sorts after every character of a key (printable ASCII). It is the upper bound of prefix scans."""
 
-SNAPSHOT_KEY: Final = ""
+DUMP_KEY: Final = ""
 """Key of the change history row which records that the file was loaded from a full copy of the store, and at which revision."""
 
 
@@ -68,7 +68,7 @@ class ControlReader:
         first: Any = self._connection.execute(
             "SELECT revision, key FROM changes ORDER BY revision LIMIT 1"
         ).fetchone()
-        if first is not None and after_revision + (first[1] != SNAPSHOT_KEY) < first[0]:
+        if first is not None and after_revision + (first[1] != DUMP_KEY) < first[0]:
             raise HistoryForgotten(revision=after_revision)
         rows: Iterable[Any] = self._connection.execute(
             "SELECT revision, key, value, digest FROM changes "
@@ -85,7 +85,7 @@ class ControlReader:
         last: int | None = self._connection.execute(
             "SELECT revision FROM changes WHERE revision>? AND (key=? OR key>=? AND key<?) "
             "ORDER BY revision DESC LIMIT 1",
-            (after_revision, SNAPSHOT_KEY, prefix, prefix + _KEY_END),
+            (after_revision, DUMP_KEY, prefix, prefix + _KEY_END),
         ).get
         return last or 0
 

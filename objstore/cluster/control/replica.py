@@ -15,7 +15,7 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.cluster.control.reader import SNAPSHOT_KEY
+from objstore.cluster.control.reader import DUMP_KEY
 from objstore.cluster.control.store import Change, Item
 from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large, prune_point
 from objstore.machine import ThreadPool
@@ -111,7 +111,7 @@ class ControlReplica:
             with suppress(CorruptRecord):
                 if 0 < self._writer.revision() <= revision and self._writer.items() == items:
                     return
-            self._writer.replace(items, [Change(SNAPSHOT_KEY, None, revision)])
+            self._writer.replace(items, [Change(DUMP_KEY, None, revision)])
 
         self.failure = None
         await self._run(install)

@@ -5,12 +5,12 @@ Guarantees
       see only committed writes. Losing a minority of the drives loses no data and delays no request.
     * Startup needs a majority of the last membership. The replica with the highest (term, revision) wins and is copied to the
       others. The term is then incremented on a majority before any other write, so histories cannot diverge.
-    * An empty replica never counts toward a quorum, because it may have lost acknowledged writes. It first receives a snapshot,
+    * An empty replica never counts toward a quorum, because it may have lost acknowledged writes. It first receives a dump,
       and then becomes a member by joint consensus: the change needs a majority of both the old and the new members.
     * Writes are rejected while a majority is offline, and resume when it returns. If the majority is lost during a write, the
       outcome is unknown: the store calls `on_fatal`, and the next start decides.
     * If a majority of the drives is full, a write raises `StorageFull`. Replicas that stored the rejected write are overwritten
-      with a snapshot, and the term is incremented before the next write. So a rejected write can reappear only if no later write
+      with a dump, and the term is incremented before the next write. So a rejected write can reappear only if no later write
       was committed.
 
 Drive locks exclude other processes. The state is small (bucket records, rings), so all of it is held in memory.

@@ -17,7 +17,7 @@ from objstore.sqlite.ballast import SUFFIX, BallastFile
 __all__ = ["hold_ballast", "release_ballast_if_full"]
 
 FILES_COUNT: Final = 8
-"""The number of ballast files. Deleting them frees more inodes than etcd needs to start, repair its WAL and write a snapshot."""
+"""Deleting this many ballast files frees more inodes than etcd needs to start, repair its WAL and write an etcd snapshot."""
 
 
 def hold_ballast(directory: Path) -> None:

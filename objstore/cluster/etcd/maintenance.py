@@ -81,7 +81,7 @@ class Maintenance:
             return
         if not is_full:
             await step_down(self._client)
-        # Before 3.5.23, a member that defragments while it applies a snapshot can corrupt its data.
+        # Before 3.5.23, a member that defragments while it applies an etcd snapshot can corrupt its data.
         await quorum_read(self._client)
         await self._client.write("/v3/maintenance/defragment", {}, DeleteReply)
         _log.info("etcd_defragmented", bytes_before=status.size_bytes)

@@ -5,8 +5,8 @@ member that has never run, because it missed the bootstrap, simply starts. Every
 has no vote, so a member that fails to start cannot cost etcd its quorum.
 
 etcd does not detect that a member's address has changed. The member keeps working over the connections that it opens itself. But
-it is cut off when it needs a snapshot, or when two members have both changed address. So each member updates its address after it
-starts.
+it is cut off when it needs an etcd snapshot, or when two members have both changed address. So each member updates its address
+after it starts.
 """
 
 from __future__ import annotations

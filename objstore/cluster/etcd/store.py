@@ -89,7 +89,7 @@ class EtcdControlStore:
         _, items = await self._list(prefix, after, limit)
         return items
 
-    async def snapshot(self) -> tuple[int, Sequence[Item]]:
+    async def dump(self) -> tuple[int, Sequence[Item]]:
         """Return etcd's current revision and all items at that revision. A watch can continue from it without gaps or repeats."""
         return await self._list("", "", 0)
 

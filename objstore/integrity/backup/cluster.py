@@ -85,7 +85,7 @@ class ClusterSource(Protocol):
     async def control(self) -> ControlExport: ...
 
     async def read_catalog(self, spool: Spool, partitions: Collection[PartitionId]) -> Reading:
-        """Read a cut of all partitions. If that is impossible, read a separate snapshot of each of `partitions`."""
+        """Read a cut of all partitions. If that is impossible, read each of `partitions` separately."""
         ...
 
     def drives(self, cluster: str) -> AbstractAsyncContextManager[ClusterDrives]:
@@ -186,7 +186,7 @@ class _Download:
         self.warnings: list[str] = []
         self.reading = Reading.CUT
         self.is_repeated = False
-        """Snapshots were replaced, so some saved blocks may no longer be referenced."""
+        """Partitions were read again, so some saved blocks may no longer be referenced."""
         self._source = source
         self._catalog = catalog
         self._progress = progress

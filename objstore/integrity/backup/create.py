@@ -1,4 +1,4 @@
-"""Backup of a standalone store: takes a consistent snapshot of the databases, then saves the shards they reference.
+"""Backup of a standalone store: copies the databases at one point in time, then saves the shards they reference.
 
 A shard that is deleted meanwhile stays in the trash of its drive, which is not purged while a backup runs.
 """
@@ -18,6 +18,7 @@ from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
+from objstore.integrity.backup.database_copy import copy_databases
 from objstore.integrity.backup.drive_threads import DriveThreads
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.folder import (
@@ -36,7 +37,6 @@ from objstore.integrity.backup.manifest import (
 )
 from objstore.integrity.backup.rotation import next_rotation
 from objstore.integrity.backup.shards import ShardSaver
-from objstore.integrity.backup.snapshot import copy_databases
 from objstore.integrity.database_check import DatabaseCheck, check_databases
 from objstore.integrity.store_reader import (
     Losses,

@@ -124,7 +124,7 @@ class RowFault(Struct, frozen=True, kw_only=True):
 
 
 class RowSlice(Struct, kw_only=True):
-    """The result of verifying some rows in one snapshot."""
+    """The result of verifying some rows in one read transaction."""
 
     applied: int = 0
     digest: bytes = b""

@@ -194,7 +194,7 @@ class _SliceScan:
         self._note_multipart(scope, row, intact_version(row))
 
 
-def _snapshot(connection: apsw.Connection, partition: int) -> _Replica:
+def _read_replica(connection: apsw.Connection, partition: int) -> _Replica:
     """The transaction ends when the caller closes the connection."""
     connection.execute("BEGIN")
     return _Replica(connection, partition)
@@ -202,12 +202,12 @@ def _snapshot(connection: apsw.Connection, partition: int) -> _Replica:
 
 def read_slice(connection: apsw.Connection, request: SliceRequest) -> RowSlice:
     """Verify the next rows. Raises one of `READ_ERRORS` if the partition cannot be read at all."""
-    return _SliceScan(_snapshot(connection, request.partition), request).run()
+    return _SliceScan(_read_replica(connection, request.partition), request).run()
 
 
 def read_row(connection: apsw.Connection, address: RowAddress) -> RowCopy:
     """Return a row if it is intact, or its record if that is damaged. Raises one of `READ_ERRORS` for other damage."""
-    replica = _snapshot(connection, address.partition)
+    replica = _read_replica(connection, address.partition)
     scope = replica.scope_of(address.position)
     row = None if scope is None else replica.find(scope, address.position.key)
     if scope is None or row is None:

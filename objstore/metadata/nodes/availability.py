@@ -39,7 +39,7 @@ than this for a leader.
 """
 
 _REMEDY: Final = (
-    "start the missing nodes and check that etcd works. If nodes or drives were lost, emptied or restored from snapshots, "
+    "start the missing nodes and check that etcd works. If nodes or drives were lost, emptied or restored from VM snapshots, "
     "run `objstore-node cluster recover --dry-run`"
 )
 _STATUS: Final = "`objstore-node cluster status` shows the state of the nodes and of etcd"

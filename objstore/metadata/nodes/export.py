@@ -62,7 +62,7 @@ class ExportRequest(msgspec.Struct, frozen=True):
 
 
 class ExportPage(msgspec.Struct, frozen=True):
-    """One page of the rows of an exported partition snapshot. The last page is empty."""
+    """One page of the rows of an exported partition. The last page is empty."""
 
     slices: list[bytes]
     """Batches of the exported partition's rows. Each batch is a `Slice` encoded in MessagePack."""
@@ -185,7 +185,7 @@ class PartitionExport:
 
     def _take(self, token: str) -> _Export:
         if token not in self._open:
-            raise Unavailable("the snapshot has expired")
+            raise Unavailable("the export has expired")
         export, timer = self._open.pop(token)
         timer.cancel()
         return export

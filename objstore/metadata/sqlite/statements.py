@@ -256,7 +256,7 @@ REMOVE_RESULTS: Final = 'DELETE FROM results WHERE partition=? AND "index"<=?'
 SELECT_RESULT: Final = 'SELECT record FROM results WHERE partition=? AND "index"=?'
 SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition=? ORDER BY "index"'
 
-# --- reads; each joins the bucket partition, so that a single statement gives a consistent snapshot
+# --- reads; each joins the bucket partition, so that a single statement gives a consistent result
 
 _FOUND: Final = f"s.is_open, s.versioning, o.sequence, o.version_id, {unpacked('objects', 'o')}"
 _CURRENT_JOIN: Final = "FROM shards s LEFT JOIN objects o ON o.shard=s.number AND o.key=?"

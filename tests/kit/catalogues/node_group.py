@@ -102,11 +102,11 @@ class Ear:
         self.hears = asyncio.Event()
         self.hears.set()
         self._etcd = etcd
-        self.get, self.put, self.remove, self.snapshot = (
+        self.get, self.put, self.remove, self.dump = (
             etcd.get,
             etcd.put,
             etcd.remove,
-            etcd.snapshot,
+            etcd.dump,
         )
 
     async def watch_batches(

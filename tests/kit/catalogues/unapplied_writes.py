@@ -1,4 +1,4 @@
-"""Stores whose replicas have logged writes that none of them has applied, as in a snapshot taken during a commit."""
+"""Stores whose replicas have logged writes that none of them has applied, as in a database copy made during a commit."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ class ClusterFront:
         self.directories = directories
         self.is_old = is_old
         self.is_etcd_down = False
-        self.before_snapshot: Callable[[int], None] = lambda _partition: None
+        self.before_export: Callable[[int], None] = lambda _partition: None
         """Called on the leader. It may raise an `ObjstoreError`."""
         self.before_read: Callable[[], None] = lambda: None
         self._secret = new_secret(os.urandom(32))
@@ -158,7 +158,7 @@ class _Node:
         for partition in partitions:
             if not self.is_serving(partition):
                 raise NotLeader("another node leads")
-            self._front.before_snapshot(partition)
+            self._front.before_export(partition)
 
     def is_serving(self, partition: int) -> bool:
         return partition % min(2, len(self._front.directories) - 1) == self._number

@@ -41,7 +41,7 @@ class MemoryEtcd:
         self._oldest = self.revision
 
     def restore(self, revision: int, items: Sequence[Item]) -> None:
-        """Go back to a snapshot, which ends all watches. A higher revision is etcd's `--bump-revision`."""
+        """Go back to a dump, which ends all watches. A higher revision is etcd's `--bump-revision`."""
         self.revision, self.items = revision, {item.key: item for item in items}
         self._restores += 1
         self.compact()
@@ -52,9 +52,9 @@ class MemoryEtcd:
         self._take_call("check_space")
         self._check(None, writes=True)
 
-    async def snapshot(self) -> tuple[int, Sequence[Item]]:
+    async def dump(self) -> tuple[int, Sequence[Item]]:
         """See `ControlSource`."""
-        self._take_call("snapshot")
+        self._take_call("dump")
         return self.revision, [self.items[key] for key in sorted(self.items)]
 
     async def get(self, key: str) -> Item | None:

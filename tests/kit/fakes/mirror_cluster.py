@@ -165,7 +165,7 @@ class MirrorNode:
 
     def values(self) -> dict[str, bytes]:
         """Return the mirrored items, without those of the cluster itself."""
-        items = self.mirror.snapshot().items
+        items = self.mirror.dump().items
         return {key: item.value for key, item in items.items() if not key.startswith("cluster/")}
 
     async def _beat(self, _request: None) -> Beat:

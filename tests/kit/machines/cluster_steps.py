@@ -159,9 +159,9 @@ def damage_etcd_member(cluster: DocumentedCluster, load: Workload) -> None:
 
 
 def roll_back_one_node(cluster: DocumentedCluster, load: Workload) -> None:
-    load.begin("restore one node from a snapshot", {"0", "1"})
+    load.begin("restore one node from a VM snapshot", {"0", "1"})
     cluster.client(0).create_bucket(Bucket="scratch")
-    with _snapshot(cluster, 2):
+    with _vm_snapshot(cluster, 2):
         for number in range(16):
             body = bytes(_KEPT_SIZES[-1])
             cluster.client(2).put_object(Bucket="scratch", Key=str(number), Body=body)
@@ -209,9 +209,9 @@ def lose_all_nodes(cluster: DocumentedCluster, load: Workload) -> None:
 
 
 @contextmanager
-def _snapshot(cluster: DocumentedCluster, number: int) -> Iterator[None]:
+def _vm_snapshot(cluster: DocumentedCluster, number: int) -> Iterator[None]:
     """Copy the directory of a running node, and put the copy back after the block, which must stop the node."""
-    copy, group = cluster.folder / "snapshot", cluster.processes[number].pid
+    copy, group = cluster.folder / "vm-snapshot", cluster.processes[number].pid
     os.killpg(group, signal.SIGSTOP)
     try:
         shutil.copytree(cluster.directory(number), copy, symlinks=True)

@@ -200,12 +200,12 @@ def test_a_rollback_of_etcd_keeps_the_keys_of_both_histories(tmp_path):
             knowing, *others = cluster.nodes
             await knowing.mirror.put("iam/ann", b"key")
             await asyncio.sleep(1)
-            snapshot = await cluster.etcd.snapshot()
+            dump = await cluster.etcd.dump()
             for node in others:
                 await node.stop()
             before = await KeyService(knowing.mirror).wrap(DATA_KEY, "", b"")
             await knowing.stop()
-            cluster.etcd.restore(*snapshot)
+            cluster.etcd.restore(*dump)
             for node in others:
                 await node.start()
             await asyncio.sleep(1)

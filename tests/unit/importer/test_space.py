@@ -63,5 +63,5 @@ def test_versions_that_the_destination_has_need_no_space(tmp_path):
     with open_journal(tmp_path / "journal.db", "subject") as journal:
         journal.add_listing("listed", "box", listed)
         journal.add_listing("present", "box", present)
-        journal.queue_changed("box", has_snapshot=True, everything=False)
+        journal.queue_changed("box", has_listing=True, everything=False)
         assert (journal.missing_bytes(0, 999), journal.missing_bytes(999, 1000)) == (21, 1000)

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from objstore.cluster.control import lineage
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
-from objstore.cluster.control.lineage import REPAIRS, Fork, Snapshot, contains, make_stamp
+from objstore.cluster.control.lineage import REPAIRS, ControlDump, Fork, contains, make_stamp
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.membership import control_merge
 from objstore.membership.control_backup import recovered_content
@@ -48,14 +48,14 @@ async def lose_changes(cluster):
     await knowing.mirror.put("iam/ann", b"key")
     await knowing.mirror.put("iam/ben", b"two keys")
     await asyncio.sleep(1)
-    snapshot = await cluster.etcd.snapshot()
+    dump = await cluster.etcd.dump()
     for node in others:
         await node.stop()
     await knowing.mirror.delete("iam/ann")
     await knowing.mirror.put("iam/ben", b"one key")
     await knowing.mirror.put("buckets/invoices", bucket("invoices", 1))
     await knowing.stop()
-    cluster.etcd.restore(*snapshot)
+    cluster.etcd.restore(*dump)
     for node in others:
         await node.start()
     await asyncio.sleep(1)
@@ -67,7 +67,7 @@ def test_a_restored_etcd_is_repaired_by_running_nodes(tmp_path, bump):
         async with mirror_cluster(tmp_path) as cluster:
             first, etcd = cluster.nodes[0], cluster.etcd
             await first.mirror.put("iam/ann", b"key")
-            revision, items = await etcd.snapshot()
+            revision, items = await etcd.dump()
             await first.mirror.delete("iam/ann")
             await first.mirror.put("buckets/today", b"1")
             await asyncio.sleep(1)
@@ -152,7 +152,7 @@ def test_epochs_and_the_feature_level_never_fall():
             tuple(LeaderAssignment(*each) for each in leaders)
         )
         values = {"level": level, "steward": coordinator, "metadata/leaders": assignments}
-        return Snapshot.of(9, [Item(key, value, 9) for key, value in values.items()])
+        return ControlDump.of(9, [Item(key, value, 9) for key, value in values.items()])
 
     mirror = state(b"10", b"x", (7, "a"), (2, "a"), (5, "a"), (1, "a"))
     etcd = state(b"9", b"y", (3, "b"), (4, "b"), (5, "b"), (1, "a"))
@@ -178,7 +178,7 @@ class History:
         self._sessions = [self.rng.randbytes(8).hex() for _ in range(3)]
 
     def state(self):
-        return Snapshot(self.etcd.revision, dict(self.etcd.items))
+        return ControlDump(self.etcd.revision, dict(self.etcd.items))
 
     async def write(self, count):
         """Return the keys that were changed."""
@@ -288,11 +288,11 @@ def test_every_rollback_is_detected_and_merged():
 
 def test_a_rollback_of_unstamped_writes_is_found_by_the_items():
     base = [Item(CLUSTER_KEY, b"cluster", 2), Item("iam/ann", b"key", 3)]
-    mirror = Snapshot.of(5, [base[0], Item("buckets/a", b"1", 5)])
-    assert not contains(Snapshot.of(3, base), mirror)
-    assert not contains(Snapshot.of(1000, base), mirror)
+    mirror = ControlDump.of(5, [base[0], Item("buckets/a", b"1", 5)])
+    assert not contains(ControlDump.of(3, base), mirror)
+    assert not contains(ControlDump.of(1000, base), mirror)
     recovered = [Item(RECOVERIES_KEY, b"1", 2), Item(CLUSTER_KEY, b"cluster", 3)]
-    assert contains(Snapshot.of(3, recovered), mirror)
+    assert contains(ControlDump.of(3, recovered), mirror)
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_MIRROR_RUNS", "4"))))
@@ -329,7 +329,7 @@ def test_restarts_cuts_and_outages_raise_no_alarm(tmp_path, seed):
                 await (asyncio.sleep(0) if node.is_running else node.start())
             await asyncio.sleep(20)
             for node in cluster.nodes:
-                assert node.values() == values(Snapshot(0, etcd.items))
+                assert node.values() == values(ControlDump(0, etcd.items))
                 assert node.readiness.problems() == node.readiness.notices() == {}
             assert repairs(etcd) == []
 

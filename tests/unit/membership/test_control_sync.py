@@ -145,7 +145,7 @@ def test_a_full_etcd_is_named_and_still_takes_deletes(tmp_path):
 
 def test_an_etcd_from_before_a_recovery_is_refused(tmp_path):
     async def scenario(etcd, first, second, missed):
-        old = await etcd.snapshot()
+        old = await etcd.dump()
         missed.route.is_cut = True
         etcd.restore(1, [])
         await etcd.put(RECOVERIES_KEY, b"1")

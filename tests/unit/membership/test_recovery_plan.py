@@ -67,7 +67,7 @@ def control(*, names="abc", removed=""):
                 f"node-{name}", f"{name}:1", roles=roles, out=REMOVED * (name in removed)
             )
             await record_node(etcd, record.node_id, lambda _, record=record: record)
-        return {item.key: item.value for item in (await etcd.snapshot())[1]}
+        return {item.key: item.value for item in (await etcd.dump())[1]}
 
     drives = {
         DRIVES + x: msgspec.json.encode(DriveRecord(x, "/mnt", node=f"node-{x}")) for x in names

@@ -355,7 +355,7 @@ def test_watch_delivers_events_that_arrive_together_with_the_watch_created_respo
 
 
 def test_watch_drops_repeated_events():
-    """Some servers resend old events after they install a snapshot."""
+    """Some servers resend old events after they install an etcd snapshot."""
     events = {"result": {"events": [event("a", revision) for revision in (6, 7, 5, 6, 7, 8)]}}
 
     async def scenario():

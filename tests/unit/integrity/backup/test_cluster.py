@@ -138,7 +138,7 @@ def test_a_damaged_block_of_the_previous_backup_is_read_again(scene):
     assert scene.serve(made).get_object(Bucket=BUCKET, Key="key")["Body"].read() == LARGE
 
 
-def test_data_that_is_overwritten_and_purged_after_the_snapshot_is_replaced(scene):
+def test_data_that_is_overwritten_and_purged_after_the_export_is_replaced(scene):
     """The first block of the old data survives and is saved, but must not stay in the backup."""
     scene.put("key", bytes(5 * 2**20))
 
@@ -198,11 +198,11 @@ def test_a_partition_without_a_leader_is_awaited_and_then_named(scene, monkeypat
     def no_leader(_partition=None):
         raise NotLeader("too few replicas")
 
-    scene.front.before_snapshot = once(no_leader)
+    scene.front.before_export = once(no_leader)
     first = scene.back_up()
     assert first.manifest.is_complete
     monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
-    scene.front.before_snapshot = no_leader
+    scene.front.before_export = no_leader
     with pytest.raises(StartupError, match=r"(?s)partition \d+ .*too few replicas"):
         scene.back_up(keep=1)
     assert list(scene.to.iterdir()) == [first.folder]
@@ -277,7 +277,7 @@ def test_saved_data_is_kept_if_the_cluster_fails_later(scene, monkeypatch):
         raise NotLeader("too few replicas")
 
     def fail():
-        scene.front.before_snapshot = no_leader
+        scene.front.before_export = no_leader
         monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
 
     scene.put("lost")

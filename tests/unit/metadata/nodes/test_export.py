@@ -67,7 +67,7 @@ def run(tmp_path, monkeypatch):
     return lambda scenario: asyncio.run(play(scenario))
 
 
-def test_all_export_pages_come_from_the_snapshot_taken_at_the_first_request(run):
+def test_all_export_pages_come_from_the_read_transaction_opened_at_the_first_request(run):
     async def scenario(client, leader):
         first = await client.page(leader)
         await client.put(b"later")

@@ -211,7 +211,7 @@ def test_wal_under_continuous_writes_stays_bounded(tmp_path, monkeypatch):
 
 
 def test_open_read_transaction_does_not_block_writes(tmp_path, monkeypatch):
-    """The WAL cannot be truncated while a reader holds an old snapshot, so it grows."""
+    """The WAL cannot be truncated while a reader holds an old read transaction, so it grows."""
     monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 64 * 1024)
     monkeypatch.setattr(wal_keeper, "TRUNCATE_BYTES", 256 * 1024)
 

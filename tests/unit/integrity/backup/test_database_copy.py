@@ -1,12 +1,12 @@
-"""Snapshots of replicas that are taken one after the other are of one moment, or are taken again."""
+"""Copies of replicas that are taken one after the other are of one moment, or are taken again."""
 
 from __future__ import annotations
 
-from objstore.integrity.backup.snapshot import Replica, is_one_moment
+from objstore.integrity.backup.database_copy import Replica, is_one_moment
 
 
 def cut(**replicas):
-    """Return snapshots: what each drive relies on, and what it has."""
+    """Return the copies: what each drive relies on, and what it has."""
     voters = frozenset("abc")
     return {drive: {7: Replica(voters, *cursors)} for drive, cursors in replicas.items()}
 

@@ -1,12 +1,12 @@
-"""Consistent point-in-time snapshots of the databases of a running store.
+"""Consistent point-in-time copies of the databases of a running store.
 
-SQLite gives each file a snapshot of its own, and the snapshots are taken one after the other. They are taken again when a
+Each file is read in its own transaction, and the transactions are opened one after the other. They are opened again when a
 commit in between has made them inconsistent:
 
 - a replica relies on a log entry that a majority of the voters lack, so the restored store could overrule it;
 - a bucket was created or deleted, so the control store and the catalog could disagree about it.
 
-The snapshots of the control store come last. It hands out the epochs of the log, so the copy never hands out one that a replica
+The control store comes last. It hands out the epochs of the log, so the copy never hands out one that a replica
 has seen.
 """
 
@@ -59,7 +59,7 @@ _BUCKET_CHANGE: Final = "SELECT 1 FROM changes WHERE revision>? AND key GLOB ? L
 
 
 class Replica(NamedTuple):
-    """A replica of a partition, as a snapshot shows it."""
+    """A replica of a partition, as a read transaction shows it."""
 
     voters: frozenset[str]
     relies_on: int
@@ -74,7 +74,7 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
     """Copy each drive's catalog and control store from the first directory of its pair to the second. Blocks.
 
     A file that cannot be opened is skipped if other drives have replicas. Returns a warning for each such file. Raises
-    `apsw.Error`, `OSError` or `StartupError` if a copy fails or the snapshots never become consistent.
+    `apsw.Error`, `OSError` or `StartupError` if a copy fails or the read transactions never become consistent.
     """
     skipped: list[str] = []
     with ExitStack() as stack:
@@ -118,7 +118,7 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
 def _hold_together(
     catalogs: Mapping[DriveId, apsw.Connection], controls: Sequence[apsw.Connection]
 ) -> None:
-    """Open a read transaction on each database, such that the snapshots are mutually consistent."""
+    """Open a read transaction on each database, such that their views are mutually consistent."""
     for _ in range(_TRIES):
         revisions = [control.execute(_REVISION).get for control in controls]
         for catalog in catalogs.values():
@@ -158,9 +158,9 @@ def _replicas(source: apsw.Connection) -> dict[int, Replica]:
 
 
 def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
-    """Return whether each partition can elect a leader from these snapshots, and only one that has all committed entries.
+    """Return whether each partition can elect a leader from these copies, and only one that has all committed entries.
 
-    A drive without a snapshot, such as a failed disk, does not vote in the restored store.
+    A drive without a copy, such as a failed disk, does not vote in the restored store.
     """
     for partition in {number for replicas in found.values() for number in replicas}:
         replicas = {drive: r[partition] for drive, r in found.items() if partition in r}
@@ -179,7 +179,7 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
 
 
 def _copy(source: apsw.Connection, path: Path) -> None:
-    """Copy a snapshot and end it. The server's WAL grows until then, so all other work on the copy comes later."""
+    """Copy a database and end its read transaction. The server's WAL grows until then, so all other work comes later."""
     os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
     with closing(apsw.Connection(str(path))) as target:
         try:
