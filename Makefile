@@ -19,6 +19,7 @@ SECONDS ?= 60
 # More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
 TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,5) --dist worksteal
 COVERAGE ?=
+ENGINE ?= docker
 COVERAGE_PERCENT_MIN := 93
 
 .DEFAULT_GOAL := help
@@ -29,6 +30,7 @@ unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHO
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
 .PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -66,8 +68,26 @@ test-system: announce-test-system setup clients etcd etcd-versions ## Run the lo
 test-extended: setup clients etcd etcd-versions ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
 	$(PYTEST) -m extended
 
+test-kit: setup ## Run only the fast tests of the test kit, objstore.testing
+	$(PYTEST) -m "not system" tests/unit/testing
+
 check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, both test tiers
 	.ci/run
+
+check-extended: ## Run the scheduled pipeline: all clients, the system tests and the extended tests
+	.ci/run extended
+
+# For the workflows' Debian containers, where the checkout belongs to another user than root.
+ci-machine:
+	apt-get update
+	DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends default-jdk-headless e2fsprogs iproute2 maven python3-venv slapd
+	git config --global --add safe.directory "$(CURDIR)"
+
+actionlint: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin
+actionlint: ## Check the workflows in .github/ (installs actionlint with micromamba unless it is on PATH)
+	@command -v actionlint > /dev/null || \
+		micromamba create --quiet --yes --prefix "$(CURDIR)/.tools/actionlint" --override-channels --channel conda-forge actionlint
+	actionlint .github/workflows/*.yml
 
 # Runs every time. A stamp file in each environment records whether it is up to date.
 BOOTSTRAP = @command -v "$(PYTHON)" > /dev/null || { echo "setup: $(PYTHON) not found; on Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }; \
@@ -137,17 +157,27 @@ etcd-versions: setup ## Put etcd 3.4 to 3.7 into .tools/etcd/ for the system tes
 	@nice -n 19 $(BIN)/python tools/etcd.py versions
 
 build: setup ## Build the wheel into dist/
-	rm -rf dist
+	rm -f dist/*.whl
 	$(BIN)/python -m build --wheel --no-isolation --outdir dist . > /dev/null
 
 image: ## Build the container image `objstore` with Podman or Docker (ARGS="--base debian:13-slim --tag NAME")
 	@$(PYTHON) deploy/image/build.py image $(ARGS)
+
+image-smoke: ## Build the image, and store an object in a container of it (ENGINE=docker or podman)
+	@$(PYTHON) deploy/image/build.py image --engine $(ENGINE) --tag objstore:smoke $(ARGS)
+	@$(PYTHON) tools/image_smoke.py $(ENGINE) objstore:smoke
 
 deb: ## Build the Debian package into dist/ with Podman or Docker (ARGS="--base debian:13-slim")
 	@$(PYTHON) deploy/image/build.py deb $(ARGS)
 
 chart: ## Package the Helm chart into dist/ (needs helm)
 	helm package deploy/helm/objstore --destination dist
+
+release: setup etcd ## Test the upgrade from the last release, and build all files of a release into dist/VERSION/ (ARGS=--help)
+	@$(BIN)/python tools/release.py $(ARGS)
+
+audit: setup ## Look up the locked runtime dependencies in the OSV vulnerability database (ARGS="--service-url URL")
+	@$(BIN)/python tools/dependencies.py $(ARGS)
 
 smoke: build ## Install and test the wheel on the oldest and newest Python (PYTHONS="3.12 /opt/bin/python3.14")
 	$(IN_MEMORY) $(BIN)/python tools/smoke.py $(PYTHONS)

@@ -47,13 +47,17 @@ class Uv:
 
     def run(self, what: str, *arguments: str | Path) -> None:
         """Run uv in the checkout; `what` names the result in the refusal."""
+        _check(what, self.call(*arguments))
+
+    def call(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        """Run uv in the checkout, and return its exit code and output."""
         TOOLS.mkdir(exist_ok=True)
         # Not in the environment: only so do all of uv's settings of an index arrive. It may hold passwords and lives briefly.
         with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=TOOLS, suffix=".toml") as file:
             file.write(self._settings)
             file.flush()
             command = [self._program, "--config-file", file.name, *map(str, arguments)]
-            _run(what, command, self._environment)
+            return _run(command, self._environment)
 
     def _find(self) -> str:
         ours = str(TOOLS / "bin" / "uv")
@@ -71,7 +75,7 @@ class Uv:
             pip = find_pip(Path(folder), self._pip_settings, environment)
             say("installing uv into .tools/")
             command = [*pip, "install", *options.split(), *source, "--target", str(TOOLS)]
-            _run("uv cannot be installed", command, environment)
+            _check("uv cannot be installed", _run(command, environment))
         if version_of(ours) < UV_MIN:
             raise SetupError(
                 "the uv from the package index does not run on this machine: install uv on PATH"
@@ -153,9 +157,12 @@ def _works(command: list[str], environment: dict[str, str]) -> bool:
     )
 
 
-def _run(what: str, command: list[str], environment: dict[str, str]) -> None:
-    done = subprocess.run(
+def _run(command: list[str], environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, check=False, errors="replace"
     )
+
+
+def _check(what: str, done: subprocess.CompletedProcess[str]) -> None:
     if done.returncode != 0:
         raise explain(what, cause_of(done.stderr))

@@ -1,4 +1,5 @@
-# The weekly run of the tests that are too slow for every change. `.ci/run extended` does the same on any Debian 12 machine.
+# The weekly run of the tests that are too slow for every change, and of the audit.
+# `make check-extended` does the same on any Debian 12 machine.
 name: extended
 
 on:
@@ -20,14 +21,11 @@ jobs:
     env:
       XDG_CACHE_HOME: /cache
     steps:
-      - name: Install the build tools
-        run: |
-          apt-get update
-          apt-get install -y --no-install-recommends default-jdk-headless e2fsprogs iproute2 maven python3-venv
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the upgrade tests run earlier releases
+          persist-credentials: false
+      - run: make ci-machine
       - uses: actions/setup-go@v5
         with:
           go-version: stable
@@ -39,9 +37,18 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run extended
+      - run: make check-extended
       - uses: actions/upload-artifact@v4
         if: always()
         with:
           name: test-times
           path: results/times/
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make audit

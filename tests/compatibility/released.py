@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -11,6 +12,8 @@ from typing import Any
 RELEASES = ("fadf873", "d37f80e8", "a852f77c")
 """The commits that have a directory in `tests/samples/`, oldest first."""
 SAMPLES = Path(__file__).parents[1] / "samples" / "fadf873"
+CANDIDATE = Path(os.environ.get("OBJSTORE_CANDIDATE") or Path(__file__).parents[2]).resolve()
+"""The directory with the `objstore` package that the upgrade tests upgrade to. `make release` names the installed wheel."""
 
 
 def sample_path(name: str, commit: str) -> Path:

@@ -16,9 +16,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore import __version__
-from tests.compatibility.released import RELEASES
+from tests.compatibility.released import CANDIDATE, RELEASES
 from tests.kit.clients.processes import scatter
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, http_get
+from tests.kit.machines.mixed_cluster import MixedCluster, extract_release, http_get
 from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.tiers import extended
@@ -204,7 +204,9 @@ def check_views(cluster):
 
 def check_versions(cluster, node, code, commit):
     """`cluster status` shows the version of each node, and warns while they differ."""
-    running = [__version__ if one == CURRENT else VERSIONS[commit] for one in cluster.code.values()]
+    running = [
+        __version__ if one == CANDIDATE else VERSIONS[commit] for one in cluster.code.values()
+    ]
     text = cluster.cluster_command(node, "status", code=code).stdout
     shown = re.findall(r"(?m)^\w+ +127\.0\.0\.1:(\d+) .*? (\d+\.\d+\.\d+) ", text)
     assert [version for _, version in sorted(shown)] == running, text
@@ -273,7 +275,7 @@ def outdated_nodes(cluster):
 def check_data_services_refused(cluster, s3):
     """Each refusal names all outdated nodes, and stores nothing."""
     outdated = outdated_nodes(cluster)
-    assert len(outdated) == sum(code != CURRENT for code in cluster.code.values())
+    assert len(outdated) == sum(code != CANDIDATE for code in cluster.code.values())
     for request in data_service_requests(s3, SERVICES):
         with pytest.raises(ClientError, match="UpgradeIncomplete") as refusal:
             request()
@@ -305,7 +307,9 @@ def check_nothing_lost(cluster, clients, written):
     for key, s3 in zip(written, itertools.cycle(clients)):
         verify(s3, key)
     wait_until(
-        lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check", every_s=2
+        lambda: cluster.cluster_command(0, "check", code=CANDIDATE).returncode == 0,
+        "a clean check",
+        every_s=2,
     )
     for node in cluster.nodes:
         assert "Traceback" not in cluster.log(node)
@@ -353,7 +357,7 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_node
                 with workload.without(node):
                     cluster.stop(node)
                     workload.wait_for_progress()
-                    cluster.start(node, CURRENT, OPTIONS[node])
+                    cluster.start(node, CANDIDATE, OPTIONS[node])
                     cluster.wait_ready(node)
                 check_views(cluster)
                 workload.wait_for_progress()
@@ -362,8 +366,8 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_node
                 with workload.slowed():
                     if node in checked_nodes:
                         check_commands(cluster, node, release)
-                        check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
-                    check_versions(cluster, node, CURRENT, commit)
+                        check_commands(cluster, (node + 1) % len(cluster.nodes), CANDIDATE)
+                    check_versions(cluster, node, CANDIDATE, commit)
                 if is_level_1 and node != cluster.nodes[-1]:
                     check_data_services_refused(cluster, workload.clients[node])
                 elif is_level_1 or node == 1:

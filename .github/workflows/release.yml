@@ -1,0 +1,34 @@
+# Builds the files of a release from its tag, and keeps them as artifacts of the run. It publishes nothing: see docs/releases.md.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  release:
+    needs: ci
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the tags, and the last release for the upgrade tests
+          persist-credentials: false
+      - uses: azure/setup-helm@v4
+      - run: make audit
+      - run: make release ARGS=--engine=docker
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-${{ matrix.runner }}
+          path: dist/
+          if-no-files-found: error
