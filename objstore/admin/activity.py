@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias, cast, get_args
+from typing import Literal, TypeAlias, get_args
 
 import msgspec
+from msgspec.structs import astuple
 
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import job_error
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HealProgress
+from objstore.jobs.job import JobStatus
 from objstore.jobs.pauses import Kind, Pauses
 from objstore.s3.dates import iso_date
 
@@ -26,7 +28,7 @@ class OtherJob(msgspec.Struct, frozen=True):
     name: str
     is_running: bool
     left: int | None
-    """Remaining items, counted up to 1,000; null if unknown."""
+    """Remaining items; null if unknown. Each node counts a queue up to 1,000."""
     done: int | None
     """Items completed in the current or last run."""
     ended: str | None
@@ -34,6 +36,10 @@ class OtherJob(msgspec.Struct, frozen=True):
     """Why the last attempt failed; empty if it succeeded. The job is retried."""
     progress: HealProgress | None = None
     """The remaining work and time of a running rebuild or rebalance."""
+    total: int | None = None
+    is_paused: bool = False
+    parts: list[OtherJob] = []
+    """The unfinished work by subject, such as a bucket, which is the `name`. Each node reports up to 100."""
 
 
 class Job(OtherJob, frozen=True):
@@ -52,18 +58,19 @@ class Activity(msgspec.Struct, frozen=True):
     """Further jobs that report progress or are failing."""
 
 
+def _view(principal: AdminPrincipal, name: str, job: JobStatus) -> OtherJob:
+    ended, error = iso_date(job.ended) if job.ended else None, job_error(principal, job.error)
+    fields = job.is_running, job.left, job.done, ended, error, job.progress, job.total
+    parts = [_view(principal, subject, job.parts[subject]) for subject in sorted(job.parts)]
+    return OtherJob(name, *fields, job.is_paused, parts)
+
+
 def activity_operation(activity: JobActivity) -> Operation:
     async def serve(principal: AdminPrincipal, _: Nothing) -> Activity:
         statuses, silent = await activity.collect()
-        jobs, others = [], []
-        for name, job in statuses.items():
-            ended = iso_date(job.ended) if job.ended else None
-            fields = job.is_running, job.left, job.done, ended, job_error(principal, job.error)
-            if name in get_args(_StandardJob):
-                jobs.append(Job(cast("_StandardJob", name), *fields, job.progress))
-            else:
-                others.append(OtherJob(name, *fields))
-        return Activity(jobs, silent, others)
+        others = {name: _view(principal, name, job) for name, job in statuses.items()}
+        standard = [others.pop(name) for name in statuses if name in get_args(_StandardJob)]
+        return Activity([Job(*astuple(job)) for job in standard], silent, list(others.values()))
 
     return Operation(
         method="GET",

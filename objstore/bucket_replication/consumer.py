@@ -9,11 +9,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
+from objstore.jobs.job import JobStatus
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import CONSUMER_KIND
+from objstore.model.bucket_replication import CONSUMER_KIND, progress_of
 from objstore.model.changes import Cursor
 from objstore.model.instant import Clock
+from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
+from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
 from objstore.service.configurations import ConfigurationService
 from objstore.service.encryption import DataKeys
@@ -71,6 +74,23 @@ class BucketReplicationConsumer(ChangeConsumer):
     async def close(self) -> None:
         if self._opened is not None:
             await self._opened.sending.destinations.close()
+
+    async def status(
+        self, bucket: BucketRecord, to: str, at: Cursor, backlog: JobStatus, /
+    ) -> JobStatus:
+        """`done` counts the versions that a resync or another scan has read."""
+        rules, state = (
+            await self._parts.configurations.read(bucket, REPLICATION),
+            progress_of(at.state),
+        )
+        left = (backlog.left or 0) + len(state.failures) + state.unlisted
+        return JobStatus(
+            is_running=bool(left or state.scan or (rules and rules.due_scan(to, state))),
+            left=left,
+            done=state.scanned if state.scan else None,
+            error=at.error or next((one.cause for one in state.failures), state.catalog_error),
+            is_paused=rules is None or to not in rules.by_destination,
+        )
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
-from objstore.jobs.job import COUNTED_MAX, JobStatus, Scope
+from objstore.jobs.job import JobStatus, Scope
 from objstore.jobs.runner import JobRunner
 from objstore.model.instant import Instant
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
-__all__ = ["ClusterActivity", "JobActivity"]
+__all__ = ["ClusterActivity", "JobActivity", "combine"]
+
+_PARTS_MAX: Final = 100
 
 
 class JobFigures(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,7 +73,11 @@ _FIGURES: Final = Method[None, JobFigures]("jobs.figures", 2.0)
 class JobActivity:
     """Collects job status from this node and its peers."""
 
-    def __init__(self, runner: JobRunner, peers: Sequence[RemoteNode]) -> None:
+    def __init__(
+        self, runner: JobRunner, peers: Sequence[RemoteNode], unaligned: Callable[[], int] = int
+    ) -> None:
+        """`unaligned` counts this node's catalog partitions whose replicas have to move. No job does that work."""
+        self._unaligned = unaligned
         self._runner = runner
         self._peers = peers
 
@@ -79,34 +85,48 @@ class JobActivity:
         router.register(_FIGURES, self._respond)
 
     async def collect(self) -> ClusterActivity:
-        jobs = await self._runner.statuses()
+        jobs = (await self._respond(None)).jobs
         responses, errors = await _FIGURES.broadcast(self._peers, None)
         shared = {
             job.title or job.name for job in self._runner.jobs if job.scope is Scope.COORDINATOR
         }
         for figures in responses.values():
             for name, status in figures.statuses().items():
-                jobs[name] = _combine(jobs.get(name, JobStatus()), status, is_shared=name in shared)
+                jobs[name] = combine(jobs.get(name, JobStatus()), status, is_shared=name in shared)
         return ClusterActivity(jobs, [peer.address for peer in errors])
 
     async def _respond(self, _request: None) -> JobFigures:
-        return JobFigures.of(await self._runner.statuses())
+        jobs = await self._runner.statuses()
+        if left := self._unaligned():
+            jobs["catalog-rebalance"] = JobStatus.of_queue(left)
+        for status in jobs.values():  # The counts of the job still include these subjects.
+            for subject in sorted(status.parts)[_PARTS_MAX:]:
+                del status.parts[subject]
+        return JobFigures.of(jobs)
 
 
-def _combine(one: JobStatus, other: JobStatus, *, is_shared: bool) -> JobStatus:
-    """Add the counts of two nodes. For a coordinator job both describe the same work, so the larger count is used."""
+def combine(one: JobStatus, other: JobStatus, *, is_shared: bool = False) -> JobStatus:
+    """Add the counts of two nodes. For a coordinator job both describe the same work, so the larger count is used.
+
+    The result takes over `one.parts`.
+    """
 
     def count(first: int | None, second: int | None) -> int | None:
         if first is None or second is None:
             return second if first is None else first
         return max(first, second) if is_shared else first + second
 
-    left = count(one.left, other.left)
+    parts = one.parts
+    for subject, part in other.parts.items():
+        parts[subject] = combine(parts.get(subject, JobStatus()), part, is_shared=is_shared)
     return JobStatus(
         is_running=one.is_running or other.is_running,
-        left=left and min(COUNTED_MAX, left),
+        left=count(one.left, other.left),
         done=count(one.done, other.done),
         ended=max(one.ended, other.ended),
         error=one.error or other.error,
         progress=one.progress or other.progress,
+        total=count(one.total, other.total),
+        is_paused=one.is_paused or other.is_paused,
+        parts=parts,
     )

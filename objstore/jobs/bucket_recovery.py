@@ -10,7 +10,7 @@ from typing import Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore, Item
-from objstore.jobs.job import Job, JobState, Scope
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.errors import NoSuchBucket, ObjstoreError, OperationAborted
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
@@ -58,6 +58,11 @@ class BucketRecovery(Job):
         if failure is not None:
             raise failure
         return JobState.IDLE
+
+    async def status(self) -> JobStatus | None:
+        found = (one for _, one in await self._registry.unfinished() if one.is_deleting)
+        parts = {f"deletion of {one.name}": JobStatus(is_running=True) for one in found}
+        return JobStatus(is_running=True, parts=parts) if parts else None
 
     async def _scan(self) -> dict[Item, Callable[[], Awaitable[None]]]:
         """Return the item of each unfinished request, with the step that recovers it."""

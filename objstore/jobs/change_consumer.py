@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import structlog
 from msgspec.structs import replace
 
+from objstore.jobs.job import JobStatus
 from objstore.metadata.catalog import Catalog
 from objstore.model.changes import Change, Cursor, LogPage, LogState
 from objstore.model.errors import Corrupt, NoSuchBucket, NotLeader, ObjstoreError
@@ -120,6 +121,12 @@ class ChangeConsumer:
 
     async def close(self) -> None:
         """Release connections after the last delivery has ended. A restart of the job may deliver again afterwards."""
+
+    async def status(
+        self, _bucket: BucketRecord, _to: str, _at: Cursor, backlog: JobStatus, /
+    ) -> JobStatus:
+        """Add the consumer's own work to the backlog of a cursor."""
+        return backlog
 
     def gauges(self) -> Iterable[Gauge]:
         return ()

@@ -12,6 +12,9 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from objstore.jobs.activity import combine
 from objstore.jobs.change_consumer import ChangeConsumer, ConsumerTask, TaskContext
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.jobs.pauses import Pauses
@@ -72,6 +75,7 @@ class ChangeLogJob(Job):
 
     name = "changes"
     scope = Scope.PARTITION_LEADER
+    is_continuous = True
 
     def __init__(self, parts: ChangeLogParts, consumers: Sequence[ChangeConsumer]) -> None:
         super().__init__()
@@ -108,11 +112,27 @@ class ChangeLogJob(Job):
             await asyncio.gather(*closing, return_exceptions=True)
 
     async def status(self) -> JobStatus | None:
-        if not self._logs and not self._error:
-            return None
-        left = sum(self._backlog().values())
-        errors = (task.cursor.error for _, task in self._tasks() if task.cursor.error)
-        return JobStatus(is_running=left > 0, left=left, error=self._error or next(errors, ""))
+        """Read the stored cursors, because no task follows those of a paused consumer or a stopped store."""
+        paused, pages = await self._parts.pauses.current(), await self._parts.catalog.change_logs()
+        parts = {
+            kind: JobStatus(is_paused=True) for kind in _PAUSE_KINDS.values() if kind in paused
+        }
+        found = JobStatus(left=0, error=self._error, parts=parts)
+        for page in pages:
+            bucket = await self._parts.registry.find_by_id(page.bucket_id)
+            for name, cursor in page.state.cursors.items():
+                kind, _, target = name.partition(":")
+                if bucket is None or kind not in self._consumers:
+                    continue
+                title, left = _PAUSE_KINDS.get(kind, kind), max(0, page.end - cursor.position)
+                part = JobStatus(is_running=left > 0, left=left, error=cursor.error)
+                part = await self._consumers[kind].status(bucket, target, cursor, part)
+                if part.is_running or part.error:
+                    if part.is_paused or title in paused:
+                        part = replace(part, is_running=False, is_paused=True)
+                    parts = {f"{title} of {bucket.name} to {target}": part}
+                    found = combine(found, replace(part, is_paused=False, parts=parts))
+        return found if pages or found.parts or found.error else None
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

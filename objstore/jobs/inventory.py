@@ -103,10 +103,18 @@ class InventoryJob(Job):
             raise
 
     async def status(self) -> JobStatus | None:
-        if not self._states:
-            return None
-        due = self._states["due"]
-        return JobStatus(is_running=due > 0, left=due, done=self._done, error=self._error)
+        parts, items = {}, await self._control.list(INVENTORIES)
+        for one in (CODEC.decode(item.value) for item in items):
+            if one.inventory.is_enabled and (one.error or one.due <= self._clock.now()):
+                part = JobStatus(
+                    is_running=not one.error, done=one.run.rows if one.run else 0, error=one.error
+                )
+                parts[f"{one.bucket}/{one.inventory.id}"] = part
+        due = sum(part.is_running for part in parts.values())
+        status = JobStatus(
+            is_running=due > 0, left=due, done=self._done, error=self._error, parts=parts
+        )
+        return status if items else None
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

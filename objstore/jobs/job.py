@@ -57,6 +57,10 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Set by the runner while the job is failing."""
     progress: HealProgress | None = None
     """Set while a rebuild or a rebalance is running."""
+    total: int | None = None
+    is_paused: bool = False
+    parts: dict[str, JobStatus] = {}
+    """The unfinished work by subject, such as a bucket."""
 
     @classmethod
     def of_queue(cls, length: int) -> JobStatus:
@@ -76,6 +80,7 @@ class Job(ABC):
     first_delay_s = 0.0
     is_suspended: Callable[[], Awaitable[bool]] | None = None
     """If set, the runner does not call `work` while it returns True."""
+    is_continuous = False  # True if `work` does not return when it has nothing to do.
     subject = ""
     """Set for a command on a stopped store: a job with several tasks works only on this one."""
 
@@ -93,7 +98,7 @@ class Job(ABC):
     async def status(self) -> JobStatus | None:
         """Return what this node knows about the job's progress. Every node is asked, whatever the scope.
 
-        The admin API lists a job without a status only while it is failing.
+        The admin API lists a job without a status only while it is failing or busy.
         """
         return None
 

@@ -153,9 +153,14 @@ class RestoreJob(Job):
         await super().pause(min(seconds, _RETRY_S_MAX))
 
     async def status(self) -> JobStatus | None:
-        runs = [run.progress for run, _ in await self._records.running()]
-        done = sum(progress.restored + progress.deleted for progress in runs)
-        return JobStatus(is_running=True, done=done) if runs else None
+        parts = {}
+        for run, _ in await self._records.running():
+            kind = "table rollback" if run.rollback else "dry run" if run.is_dry_run else "restore"
+            done = run.progress.restored + run.progress.deleted
+            part = JobStatus(is_running=True, done=done, error=run.error)
+            parts[f"{kind} {run.id} of {run.bucket}"] = part
+        done = sum(part.done or 0 for part in parts.values())
+        return JobStatus(is_running=True, done=done, parts=parts) if parts else None
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

@@ -40,6 +40,7 @@ from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     note_progress,
+    obstacle,
     read_progress,
     read_throttle,
     space_advice,
@@ -272,7 +273,11 @@ class Rebalancer(HealingJob):
         version = self._ring_version()
         if await is_balanced(self._control, version):
             return JobStatus(left=0)
-        return await self._running_status(Goal(ring_version=version))
+        status = await self._running_status(Goal(ring_version=version))
+        throttle = await read_throttle(self._control)
+        error = obstacle(await read_progress(self._control), version, throttle)
+        part = replace(status, is_paused=not throttle, error=error)
+        return replace(status, parts={f"rebalance or drain to ring {version}": part})
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

@@ -129,8 +129,8 @@ async def read_progress(control: ControlStore) -> MoveProgress | None:
 
 async def read_throttle(control: ControlStore) -> int:
     """Return the rebalancer's throttle in percent. `heal_throttle.duty_percent` applies it."""
-    item = await control.get(_THROTTLE)
-    return THROTTLE_DEFAULT if item is None else int(item.value)
+    items = await control.list(_THROTTLE, limit=1)  # `get` would need etcd for a missing item.
+    return int(items[0].value) if items else THROTTLE_DEFAULT
 
 
 async def set_throttle(control: ControlStore, percent: int) -> None:

@@ -6,10 +6,12 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from math import inf
+from time import monotonic
 from typing import Final
 
-import msgspec
 import structlog
+from msgspec.structs import replace
 
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.errors import ObjstoreError
@@ -19,6 +21,7 @@ from objstore.tasks import TaskScope, supervise, supervised, until_tick
 __all__ = ["JobRunner"]
 
 _BACKOFF_S_MAX: Final = 60.0
+_BUSY_S: Final = 1.0  # A run that lasts longer is reported. Periodic checks end sooner.
 _ROLE_POLL_S: Final = 0.5
 _RESUME_POLL_S: Final = 1.0
 
@@ -40,6 +43,7 @@ class JobRunner:
         self._error_counts: Counter[str] = Counter()
         self._errors: dict[str, str] = {}
         """The last error of each job whose last attempt failed."""
+        self._started_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Run the jobs until cancelled."""
@@ -58,14 +62,20 @@ class JobRunner:
         await self._run_job(job)
 
     async def statuses(self) -> dict[str, JobStatus]:
-        """Return the jobs that have a status or are failing, by their name in the admin API."""
+        """Return the jobs that have a status, are busy or are failing, by their name in the admin API."""
         found = {}
         for job in self.jobs:
-            status = await job.status()
-            if status is not None and job.is_suspended and await job.is_suspended():
-                status = msgspec.structs.replace(status, is_running=False)
+            try:
+                status = await job.status()
+                if status is not None and job.is_suspended and await job.is_suspended():
+                    status = replace(status, is_running=False, is_paused=True)
+            except ObjstoreError as cause:
+                status = JobStatus(error=f"its status is unknown: {cause}")
+            is_busy = monotonic() - self._started_s.get(job.name, inf) >= _BUSY_S
+            if is_busy and not job.is_continuous and (status is None or status.left is None):
+                status = replace(status or JobStatus(), is_running=True)
             if error := self._errors.get(job.name):
-                status = msgspec.structs.replace(status or JobStatus(), error=error)
+                status = replace(status or JobStatus(), error=error)
             if status is not None:
                 found[job.title or job.name] = status
         return found
@@ -112,16 +122,20 @@ class JobRunner:
                 try:
                     while job.is_suspended and await job.is_suspended():  # noqa: ASYNC110 - any node can resume it
                         await asyncio.sleep(_RESUME_POLL_S)
-                    state = await job.work()
+                    self._started_s.setdefault(job.name, monotonic())
+                    if (state := await job.work()) is JobState.IDLE:
+                        del self._started_s[job.name]
                     backoff_s = 1.0
                     self._errors.pop(job.name, None)
                     await (job.wait_for_work() if state is JobState.IDLE else asyncio.sleep(0))
                 except Exception as error:  # noqa: BLE001 - see the class docstring
                     backoff_s = min(_BACKOFF_S_MAX, 2 * backoff_s)
+                    self._started_s.pop(job.name, None)
                     self._record(job, error, backoff_s)
                     await job.pause(backoff_s)
         finally:
             self._active.discard(job.name)
+            self._started_s.pop(job.name, None)
             self._errors.pop(job.name, None)
 
     def _record(self, job: Job, error: Exception, retry_s: float) -> None:

@@ -58,6 +58,7 @@ class SnapshotParts(NamedTuple):
 class _Visit:
     """What the last visit of a bucket found."""
 
+    bucket: str
     items: Sequence[Item] = ()
     next_s: float = 0.0
     snapshots: int = 0
@@ -85,7 +86,9 @@ class SnapshotJob(Job):
         with self._until_cancelled():
             started_s = monotonic_s()
             for bucket, items in await self._buckets():
-                visit = visits[bucket.bucket_id] = self._visits.get(bucket.bucket_id) or _Visit()
+                visit = visits[bucket.bucket_id] = self._visits.get(bucket.bucket_id) or _Visit(
+                    bucket.name
+                )
                 if visit.items != items or monotonic_s() >= visit.next_s:
                     await self._try_visit(bucket, items, visit)
             self._visits = visits
@@ -99,11 +102,12 @@ class SnapshotJob(Job):
             await self.pause(until_tick(self.interval_s))
 
     async def status(self) -> JobStatus | None:
-        visits = self._visits.values()
-        if not visits:
+        if not (visits := self._visits.values()):
             return None
+        busy = (one for one in visits if one.is_busy or one.error)
+        parts = {one.bucket: JobStatus(is_running=one.is_busy, error=one.error) for one in busy}
         error = next((one.error for one in visits if one.error), "")
-        return JobStatus(is_running=any(one.is_busy for one in visits), error=error)
+        return JobStatus(is_running=any(one.is_busy for one in visits), error=error, parts=parts)
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
@@ -142,13 +146,13 @@ class SnapshotJob(Job):
         return cached[""]
 
     async def _try_visit(self, bucket: BucketRecord, items: Sequence[Item], visit: _Visit) -> None:
-        visit.items, visit.is_busy, visit.error, wait_s = items, False, "", _RETRY_S
+        visit.items, wait_s = items, _RETRY_S
         try:
             wait_s = await self._visit(bucket, visit)
         except NoSuchBucket:
-            pass
+            visit.is_busy, visit.error = False, ""
         except ObjstoreError as error:
-            visit.error = f"bucket {bucket.name}: {cause_of(error)}"
+            visit.is_busy, visit.error = False, f"bucket {bucket.name}: {cause_of(error)}"
             _log.warning("snapshot_job_failed", bucket=bucket.name, cause=str(error))
         visit.next_s = self._parts.clock.monotonic_s() + wait_s
 

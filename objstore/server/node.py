@@ -358,7 +358,8 @@ async def _propagate_changes(
 
 
 def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:
-    activity = JobActivity(runner, () if backend.peers is None else backend.peers.others)
+    peers = () if backend.peers is None else backend.peers.others
+    activity = JobActivity(runner, peers, lambda: backend.replica_statistics().unaligned)
     if backend.peers is not None:
         activity.register(backend.peers.router)
     return activity

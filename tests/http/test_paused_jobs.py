@@ -74,6 +74,14 @@ def test_each_kind_waits_until_it_is_resumed(tmp_path, monkeypatch, count) -> No
 
             job = await until(lifecycle_job, accept=lambda job: job["left"] > 0)
             assert (job["is_running"], receiver.records) == (False, [])
+            jobs = (await api(web, "GET", "activity"))["other_jobs"]
+            (changes,) = (one for one in jobs if one["name"] == "changes")
+            assert job["is_paused"]
+            assert [(one["name"], one["is_paused"], one["left"]) for one in changes["parts"]] == [
+                ("notifications", True, None),
+                ("notifications of box to hook", True, 1),
+                ("replication", True, None),
+            ]
             left = await api(web, "POST", "resume", {"kinds": ["notifications"]})
             assert left == {"paused": ["lifecycle", "replication"]}
             (record,) = await anyio.to_thread.run_sync(receiver.wait)

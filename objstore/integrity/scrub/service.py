@@ -12,6 +12,8 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec.structs import replace
+
 from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.findings import Finding, Findings
 from objstore.integrity.scrub.parts import ScrubParts
@@ -211,13 +213,18 @@ class _Scrubber(Job):
 
     async def status(self) -> JobStatus | None:
         # A rebuild that has just ended may have added to the list.
-        await self._scrub.count_unrecoverable()
+        await (
+            self._scrub.refresh if self._scrub.state.current else self._scrub.count_unrecoverable
+        )()
         state = self._scrub.state
         record = state.current or state.last
         if record is None:
             return None
         is_running = state.current is not None and not state.is_paused
-        return JobStatus(is_running=is_running, done=record.objects, ended=state.last_complete)
+        status = JobStatus(is_running=is_running, done=record.objects, is_paused=state.is_paused)
+        part = replace(status, total=max(record.objects, record.objects_total))
+        parts = {record.bucket or "all buckets": part} if state.current else {}
+        return replace(status, ended=state.last_complete, parts=parts)
 
     def _start_if_due(self, state: ScrubState) -> None:
         now = self._scrub.parts.clock.now()

@@ -52,6 +52,29 @@ def test_queues_add_up_and_coordinator_jobs_count_once():
     assert silent == []
 
 
+def test_the_parts_of_nodes_are_merged_by_subject_and_bounded():
+    def changes(subjects, peers=()):
+        status = JobStatus(parts=dict.fromkeys(subjects, JobStatus.of_queue(2)))
+        runner = JobRunner([Fixed("changes", Scope.PARTITION_LEADER, status)])
+        return JobActivity(runner, peers, lambda: 3)
+
+    many = changes(f"b{number:03}" for number in range(500))
+    jobs, _ = asyncio.run(changes(["b000", "z"], [Peer("b", many)]).collect())
+    parts = jobs["changes"].parts
+    assert (len(parts), parts["b000"].left, parts["z"].left) == (101, 4, 2)
+    assert jobs["catalog-rebalance"] == JobStatus.of_queue(6)
+
+
+def test_a_status_that_cannot_be_read_does_not_hide_the_others():
+    class Unreadable(Fixed):
+        async def status(self):
+            raise Unavailable("no quorum")
+
+    jobs = [Unreadable("a", Scope.NODE, None), Fixed("b", Scope.NODE, JobStatus.of_queue(1))]
+    found, _ = asyncio.run(JobActivity(JobRunner(jobs), ()).collect())
+    assert (found["a"].error, found["b"].left) == ("its status is unknown: no quorum", 1)
+
+
 def test_a_node_that_does_not_respond_is_named():
     jobs, silent = asyncio.run(node(queued=1, peers=[Peer("b")]).collect())
     assert (jobs["repair"].left, silent) == (1, ["b"])
