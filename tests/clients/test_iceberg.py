@@ -78,13 +78,13 @@ def repeat_the_guide(run, create, file):
 
 
 def test_the_guide_runs_as_printed(tmp_path):
-    (install, serve), (warehouse,) = (text.splitlines() for _, text in GUIDE[:2])
+    (serve,), (warehouse,) = (text.splitlines() for _, text in GUIDE[:2])
     program, output = GUIDE[2][1], GUIDE[3][1]
     assert 3 + len(program.splitlines()) <= 10
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"][
         "optional-dependencies"
     ]
-    assert set(re.fullmatch(r"pip install '\.\[(.*)\]'", install)[1].split(",")) <= set(extras)
+    assert set(re.search(r"#extras\) `(\w+)` and `(\w+)`", TEXT).groups()) <= set(extras)
     environment = {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         "PYTHONPATH": str(ROOT),

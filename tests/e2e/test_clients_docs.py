@@ -113,13 +113,13 @@ def test_the_settings_of_the_page_are_those_of_the_tests(shell):
 
 
 def test_the_table_names_the_locked_versions():
-    """The versions in the table are the ones that the lock files install."""
+    """The versions in the support matrix are the ones that the lock files install."""
     folder = ROOT / "requirements"
     locks = "".join(
         lock.read_text() for lock in (folder / "dev.lock", *folder.glob("*clients*.lock"))
     )
     locked = set(re.findall(r"^([a-z0-9-]+)==(\S+)", locks, re.MULTILINE))
-    row = r"^\| ([a-z0-9-]+) \| ([^|]+) \| (?:CI|optional) \|"
-    rows = re.findall(row, PAGE.partition("### Other clients")[0], re.MULTILINE)
+    support = (ROOT / "docs" / "support.md").read_text(encoding="utf-8")
+    rows = re.findall(r"`([a-z0-9-]+)` (\d[\d.]*\d)", support.partition("## Clients")[2])
     assert len(rows) == 20
     assert set(rows) <= locked

@@ -44,7 +44,7 @@ COMMANDS = {
     "global_client": ((*PYTEST, "-n", "2"), "1 passed"),
     "own_server": ((*PYTEST, "-n", "2"), "2 passed"),
     "rollback": (PYTEST, "2 passed"),
-    "trouble": (PYTEST, "4 passed"),
+    "trouble": (PYTEST, "3 passed"),
     "lifecycle": (PYTEST, "2 passed"),
     "events": (PYTEST, "1 passed"),
     "unittest": (("-m", "unittest", "test_example"), "Ran 1 test"),

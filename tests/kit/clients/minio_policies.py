@@ -86,7 +86,7 @@ class Probe(NamedTuple):
     changed: str = ""
 
     def may_differ_under(self, policies: object) -> bool:
-        """Return whether `s3:versionid` tests a version in the body, which MinIO does not see (docs/import-access.md)."""
+        """Return whether `s3:versionid` tests a version in the body, which MinIO does not see (docs/import.md)."""
         return b"<VersionId>" in self.body and "s3:versionid" in str(policies)
 
 
@@ -120,7 +120,7 @@ def random_probe(rng: random.Random) -> Probe:
             )
         body = "{}" if (method, name) == ("PUT", "policy") else ""
     elif method == "COPY":
-        # MinIO does not read the tags of a copy's source, which docs/import-access.md lists. This source has none.
+        # MinIO does not read the tags of a copy's source, which docs/import.md lists. This source has none.
         method, headers["x-amz-copy-source"] = "PUT", f"/{rng.choice(BUCKETS)}/a.txt"
         headers["x-amz-metadata-directive"] = "REPLACE"
     elif method == "BATCH":
