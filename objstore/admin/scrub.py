@@ -99,9 +99,9 @@ class UnrecoverableObject(msgspec.Struct, frozen=True, kw_only=True):
     """Set if the damage is in a multipart upload or in one of its parts."""
     cause: str
     found: str
-    snapshots: list[str]
+    snapshots: list[str] = []
     """The snapshots that hold the version: their names, or their IDs if they have none."""
-    is_in_window: bool
+    is_in_window: bool = False
     """Whether the version has left the bucket, and the restore window keeps it."""
 
 

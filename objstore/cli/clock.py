@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.output import echo
+from objstore.cli.confirmation import confirm, will_ask, yes_option
+from objstore.cli.output import echo_response
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -30,14 +32,21 @@ __all__ = ["clock"]
     is_flag=True,
     help="Trust the system clock of every node. Retention periods and lifecycle rules follow it at once.",
 )
-async def clock(client: AdminClient, *, accepts: bool) -> int:
-    status = await (
-        client.api("POST", "clock/accept", {}) if accepts else client.api("GET", "clock")
+@yes_option
+async def clock(client: AdminClient, *, accepts: bool, is_json: bool) -> int:
+    if not accepts or will_ask():
+        status = await api.get(client, api.ClockStatus, "clock")
+        if accepts:
+            move = f"The trusted time moves from {status.trusted_time} to {status.system_time}."
+            confirm(
+                f"{move} Object locks that have expired by then end, and lifecycle rules permanently delete what is due."
+            )
+    if accepts:
+        status = await api.post(client, api.ClockStatus, "clock/accept")
+    lines = [f"System clock  {status.system_time}", f"Trusted time  {status.trusted_time}"]
+    lines += [f"Problem: {status.problem}."] if status.problem else []
+    lines += (
+        f"{one} did not respond. Repeat the command when it is online." for one in status.silent
     )
-    echo(f"System clock  {status['system_time']}")
-    echo(f"Trusted time  {status['trusted_time']}")
-    if status["problem"]:
-        echo(f"Problem: {status['problem']}.")
-    for address in status["silent"]:
-        echo(f"{address} did not respond. Repeat the command when it is online.")
-    return int(bool(status["problem"] or status["silent"]))
+    echo_response(status, lines, is_json=is_json)
+    return int(bool(status.problem or status.silent))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from pathlib import Path
 from typing import Final
@@ -12,7 +13,7 @@ import click
 from objstore.config.text import printable
 from objstore.model.startup import EXIT_STARTUP_ERROR
 
-__all__ = ["confirm", "yes_option"]
+__all__ = ["confirm", "will_ask", "yes_option"]
 
 yes_option: Final = click.option(
     "--yes",
@@ -23,14 +24,23 @@ yes_option: Final = click.option(
 )
 
 
+def will_ask() -> bool:
+    """Return whether `confirm` asks. If not, a command skips the requests that only its question needs."""
+    is_terminal = sys.stdin.isatty() and (sys.stderr.isatty() or sys.stdout.isatty())
+    return is_terminal and not click.get_current_context().meta["yes"] and not _is_run_by_script()
+
+
 def confirm(consequence: str) -> None:
     """Show what cannot be undone, and end the command unless the user agrees. The command must have `yes_option`."""
-    context, is_visible = click.get_current_context(), sys.stderr.isatty() or sys.stdout.isatty()
-    if context.meta["yes"] or not (sys.stdin.isatty() and is_visible) or _is_run_by_script():
+    if not will_ask():
         return
+    handler = signal.signal(
+        signal.SIGINT, signal.default_int_handler
+    )  # asyncio's would not end the question.
     if not click.confirm(f"{printable(consequence)} Continue?", err=sys.stderr.isatty()):
         click.echo("Nothing was changed.", err=True)
-        context.exit(EXIT_STARTUP_ERROR)
+        click.get_current_context().exit(EXIT_STARTUP_ERROR)
+    signal.signal(signal.SIGINT, handler)
 
 
 def _is_run_by_script() -> bool:

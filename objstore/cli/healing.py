@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from objstore.cli.output import format_size
-from objstore.jobs.heal_progress import HealProgress
 from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.jobs.heal_progress import HealProgress
 
 __all__ = ["duration_text", "progress_text"]
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.options import hidden_alias
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_response
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -46,15 +46,8 @@ def master_key() -> None:
     master_key, "list", "List the master keys.", "  objstore-node master-key list", reads=True
 )
 async def list_keys(client: AdminClient, *, is_json: bool) -> None:
-    keys = (await client.api("GET", "master-keys"))["keys"]
-    if is_json:
-        echo_json(json.dumps({"keys": keys}, indent=2))
-        return
-    width = max((len(key["name"]) for key in keys), default=0)
-    for key in keys:
-        version = "UNAVAILABLE" if key["error"] else f"version {key['version']}"
-        default = "  default" if key["is_default"] else ""
-        echo(f"{key['name']:<{width}}  {key['provider']}  {version}  {key['created']}{default}")
+    state = await _state(client)
+    echo_response({"keys": api.raw(state)["keys"]}, _key_lines(state.keys), is_json=is_json)
 
 
 @admin_command(
@@ -64,8 +57,9 @@ async def list_keys(client: AdminClient, *, is_json: bool) -> None:
     "  objstore-node master-key add invoices",
 )
 @click.argument("name")
-async def create(client: AdminClient, name: str) -> None:
-    echo((await client.api("POST", "master-keys", {"name": name}))["arn"])
+async def create(client: AdminClient, name: str, *, is_json: bool) -> None:
+    key = await api.post(client, api.MasterKey, "master-keys", name=name)
+    echo_response(key, [key.arn], is_json=is_json)
 
 
 @admin_command(
@@ -76,12 +70,12 @@ async def create(client: AdminClient, name: str) -> None:
     "  objstore-node master-key rotate\n  objstore-node master-key rotate invoices",
 )
 @click.argument("name", required=False)
-async def rotate(client: AdminClient, name: str | None) -> int:
+async def rotate(client: AdminClient, name: str | None, *, is_json: bool) -> int:
     if name is None:
-        name = (await client.api("GET", "master-keys"))["default_key"]
-    key = await client.api("POST", f"master-keys/{quote(name, safe='')}/rotate", {})
-    echo(f"{key['name']} is now at version {key['version']}.")
-    return await _follow_rewrap(client)
+        name = (await _state(client)).default_key
+    key = await api.post(client, api.MasterKey, f"master-keys/{quote(name, safe='')}/rotate")
+    echo_response(key, [f"{key.name} is now at version {key.version}."], is_json=is_json)
+    return await _follow_rewrap(client, is_json=is_json)
 
 
 @admin_command(
@@ -90,9 +84,11 @@ async def rotate(client: AdminClient, name: str | None) -> int:
     "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
     "  objstore-node master-key rewrap",
 )
-async def rewrap(client: AdminClient) -> int:
+async def rewrap(client: AdminClient, *, is_json: bool) -> int:
     await client.api("POST", "master-keys/rewrap", {})
-    return await _follow_rewrap(client)
+    code = await _follow_rewrap(client, is_json=is_json)
+    echo_response({"ok": code == 0}, (), is_json=is_json)
+    return code
 
 
 @admin_command(
@@ -102,15 +98,15 @@ async def rewrap(client: AdminClient) -> int:
     "First set kms_secret_key_file or vault_address on all nodes, and restart them.",
     "  objstore-node master-key protect",
 )
-@click.confirmation_option(
-    prompt="Afterwards, every node and every restore needs this secret key or Vault. "
-    "If it is lost, so are the encrypted objects. Continue?",
-    help="Do not ask for confirmation.",
-)
-async def protect(client: AdminClient) -> int:
-    state = await client.api("POST", "master-keys/protect", {})
-    echo(f"Protection: {_PROTECTIONS[state['protection']]}.")
-    return await _follow_rewrap(client)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation. A script must pass this.")
+async def protect(client: AdminClient, *, yes: bool, is_json: bool) -> int:
+    if not yes:  # Unlike `confirm`, this stops a script too, as it always has.
+        need = "Afterwards, every node and every restore needs this secret key or Vault."
+        question = f"{need} If it is lost, so are the encrypted objects. Continue?"
+        click.confirm(question, abort=True, err=is_json)
+    state = await api.post(client, api.MasterKeys, "master-keys/protect")
+    echo_response(state, [f"Protection: {_PROTECTIONS[state.protection]}."], is_json=is_json)
+    return await _follow_rewrap(client, is_json=is_json)
 
 
 @admin_command(
@@ -122,69 +118,78 @@ async def protect(client: AdminClient) -> int:
 )
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
 async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
-    state = await client.api("GET", "master-keys")
-    if waits and state["rewrap"]["is_running"]:
+    state = await _state(client)
+    if waits and state.rewrap.is_running:
         client.require_server("rewrap job", "master-key rewrap")
         state = await _wait(client, state)
     problems = [f"Problem: {text}" for text in dict.fromkeys(_problems(state)) if text]
-    if is_json:
-        echo_json(json.dumps(state, indent=2))
-    else:
-        for line in (*_status_lines(state), *problems):
-            echo(line)
+    echo_response(state, [*_status_lines(state), *problems], is_json=is_json)
     return int(bool(problems))
 
 
-async def _follow_rewrap(client: AdminClient) -> int:
+async def _state(client: AdminClient) -> api.MasterKeys:
+    return await api.get(client, api.MasterKeys, "master-keys")
+
+
+async def _follow_rewrap(client: AdminClient, *, is_json: bool) -> int:
     """A server runs the job in the background. On a stopped store, this command runs it to its end."""
     if not client.has_store_open:
-        echo(_STARTED)
+        echo(_STARTED, err=is_json)
         return 0
-    state = await client.api("GET", "master-keys")
-    if not state["error"]:
+    state = await _state(client)
+    if not state.error:
         await client.run_job("rewrap")
         state = await _wait(client, state)
-    run = state["rewrap"]
-    if not run["is_running"] and not run["failed"]:
-        echo(f"The rewrap job has ended: {counted(run['rewrapped'], 'data key')} rewrapped.")
+    run = state.rewrap
+    if not run.is_running and not run.failed:
+        count = counted(run.rewrapped, "data key")
+        echo(f"The rewrap job has ended: {count} rewrapped.", err=is_json)
         return 0
     for text in filter(None, dict.fromkeys(_problems(state))):
         echo(f"Problem: {text}", err=True)
-    if run["is_running"]:
+    if run.is_running:
         echo("The rewrap job continues when the server starts.", err=True)
     return 1
 
 
-async def _wait(client: AdminClient, state: Any) -> Any:
+async def _wait(client: AdminClient, state: api.MasterKeys) -> api.MasterKeys:
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 
-    while state["rewrap"]["is_running"] and not (state["vault"] or {}).get("error"):
+    while state.rewrap.is_running and not (state.vault and state.vault.error):
         await asyncio.sleep(_POLL_S)
-        state = await client.api("GET", "master-keys")
+        state = await _state(client)
     return state
 
 
-def _status_lines(state: Mapping[str, Any]) -> Iterator[str]:
-    run = state["rewrap"]
-    yield f"Keys        {len(state['keys'])}; the default key is {state['default_key']}"
-    yield f"Protection  {_PROTECTIONS[state['protection']]}"
-    if state["is_beside_data"]:
+def _key_lines(keys: list[api.MasterKey]) -> Iterator[str]:
+    width = max((len(key.name) for key in keys), default=0)
+    for key in keys:
+        version = "UNAVAILABLE" if key.error else f"version {key.version}"
+        default = "  default" if key.is_default else ""
+        yield f"{key.name:<{width}}  {key.provider}  {version}  {key.created}{default}"
+
+
+def _status_lines(state: api.MasterKeys) -> Iterator[str]:
+    run = state.rewrap
+    yield f"Keys        {len(state.keys)}; the default key is {state.default_key}"
+    yield f"Protection  {_PROTECTIONS[state.protection]}"
+    if state.is_beside_data:
         yield "            Keys are stored beside the data: anyone who has the drives or a backup can decrypt objects."
-    if vault := state["vault"]:
-        yield f"Vault       {vault['address']} is {'unavailable' if vault['error'] else 'available'}"
-    if run["is_running"] or run["ended"]:
-        progress = "running" if run["is_running"] else f"ended {run['ended']}"
-        yield f"Rewrap      {progress}: {counted(run['rewrapped'], 'data key')} rewrapped, {run['failed']} failed"
+    if vault := state.vault:
+        yield f"Vault       {vault.address} is {'unavailable' if vault.error else 'available'}"
+    if run.is_running or run.ended:
+        progress = "running" if run.is_running else f"ended {run.ended}"
+        yield f"Rewrap      {progress}: {counted(run.rewrapped, 'data key')} rewrapped, {run.failed} failed"
 
 
-def _problems(state: Mapping[str, Any]) -> Iterator[str]:
-    yield state["error"]
-    yield (state["vault"] or {}).get("error", "")
-    yield from (key["error"] for key in state["keys"])
-    if state["needs_protect"]:
+def _problems(state: api.MasterKeys) -> Iterator[str]:
+    yield state.error
+    yield state.vault.error if state.vault else ""
+    yield from (key.error for key in state.keys)
+    if state.needs_protect:
         yield "Some keys do not use the configured protection yet. Run `objstore-node master-key protect`."
-    if state["rewrap"]["failed"]:
-        yield f"The rewrap job skipped objects, which the log lists as `rewrap_failed`. {state['rewrap']['error']}"
+    if state.rewrap.failed:
+        yield f"The rewrap job skipped objects, which the log lists as `rewrap_failed`. {state.rewrap.error}"
 
 
 master_key.add_command(hidden_alias(create, "create"))

@@ -17,6 +17,7 @@ __all__ = [
     "echo",
     "echo_json",
     "echo_response",
+    "echo_row",
     "format_size",
     "restrict_output_file",
     "space_line",
@@ -36,11 +37,19 @@ def echo_json(text: str) -> None:
 
 
 def echo_response(response: object, lines: Iterable[str], *, is_json: bool) -> None:
-    """Print a response of the admin API as JSON, or else the lines that describe it."""
+    """Print a response of the admin API as JSON, or else the lines that describe it. A struct is printed as it was sent."""
     if is_json:
-        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
+        echo_json(json.dumps(response, indent=2, ensure_ascii=False, default=lambda one: one.raw_))
         return
     for line in lines:
+        echo(line)
+
+
+def echo_row(row: object, line: str, *, is_json: bool) -> None:
+    """Print one item of a stream as a line of JSON or of text."""
+    if is_json:
+        echo_json(json.dumps(row, ensure_ascii=False))
+    else:
         echo(line)
 
 

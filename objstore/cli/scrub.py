@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -49,12 +51,12 @@ def scrub() -> None:
 @_with_wait
 async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
     await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
-    found = await client.api("GET", "scrub")
-    if wait and found["state"] == "running":
+    found = await api.get(client, api.ScrubStatus, "scrub")
+    if wait and found.state == "running":
         client.require_server("scrub", "scrub start --wait")
         found = await _wait(client, found)
     echo_response(found, _status_lines(found), is_json=is_json)
-    return int(bool(found["unrecoverable"] or (found["last"] or {}).get("result") == "incomplete"))
+    return int(bool(found.unrecoverable or (found.last and found.last.result == "incomplete")))
 
 
 @admin_command(
@@ -67,28 +69,24 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 @click.argument("bucket", default="")
 @_with_wait
 async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
-    found = await client.api("POST", "scrub", {"action": "start", "bucket": bucket})
+    found = await api.post(client, api.ScrubStatus, "scrub", action="start", bucket=bucket)
     if wait:
         await client.run_job("scrubber")
         found = await _wait(client, found)
-        if client.has_store_open and found["unrecoverable"]:
+        if client.has_store_open and found.unrecoverable:
             await client.run_job("damage-search")
             await client.api("GET", "scrub/unrecoverable")  # This waits for the search.
     elif client.has_store_open:
         echo("The server is stopped, so the pass starts with it. --wait runs it now.", err=True)
     echo_response(found, _status_lines(found), is_json=is_json)
-    if not wait:
-        return 0
-    last = found["last"]
-    return int(
-        found["state"] == "paused" or last["result"] != "complete" or last["unrecoverable"] > 0
-    )
+    is_clean = found.last and found.last.result == "complete" and not found.last.unrecoverable
+    return int(wait and (found.state == "paused" or not is_clean))
 
 
 def _add_command(action: str, summary: str) -> None:
     @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
     async def command(client: AdminClient, *, is_json: bool) -> None:
-        found = await client.api("POST", "scrub", {"action": action})
+        found = await api.post(client, api.ScrubStatus, "scrub", action=action)
         echo_response(found, _status_lines(found), is_json=is_json)
 
 
@@ -106,22 +104,22 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
     reads=True,
 )
 async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
-    objects: list[dict[str, Any]] = []
+    objects: list[tuple[api.UnrecoverableObject, dict[str, Any]]] = []
     after: str | None = ""
     is_searching = False
     while after is not None:
-        page = await client.api("GET", "scrub/unrecoverable", query={"after": after})
-        objects += page["objects"]
-        after = page["next"]
-        is_searching |= page.get("is_searching", False)
-    objects.sort(key=lambda one: (one["bucket"], one["key"], one["version_id"]))
-    lines = [f"{_name(one)}{_keepers(one)}: {one['cause']}" for one in objects]
-    lines += dict.fromkeys(map(_remedy, objects))
+        page = await api.get(client, api.UnrecoverablePage, "scrub/unrecoverable", after=after)
+        objects += api.rows(page, "objects", page.objects)
+        after = page.next
+        is_searching |= page.is_searching
+    objects.sort(key=lambda pair: (pair[0].bucket, pair[0].key, pair[0].version_id))
+    lines = [f"{_name(one)}{_keepers(one)}: {one.cause}" for one, _ in objects]
+    lines += dict.fromkeys(_remedy(one) for one, _ in objects)
     if is_searching:
         echo(_SEARCHING, err=True)
     elif not objects:
         lines = ["No unrecoverable objects."]
-    echo_response({"objects": objects}, lines, is_json=is_json)
+    echo_response({"objects": [row for _, row in objects]}, lines, is_json=is_json)
     return int(bool(objects) or is_searching)
 
 
@@ -137,57 +135,58 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
 @click.option(
     "--version-id", default="", help="Dismiss only this version, as `scrub list` shows it."
 )
-async def dismiss(
-    client: AdminClient, bucket: str, key: str, version_id: str, *, is_json: bool
-) -> None:
-    found = await client.api(
-        "POST", "scrub/dismiss", {"bucket": bucket, "key": key, "version_id": version_id}
+@yes_option
+async def dismiss(client: AdminClient, /, *, is_json: bool, **named: str) -> None:
+    version = f"version {named['version_id']}" if named["version_id"] else "noncurrent versions"
+    confirm(
+        f"The damaged {version} of {named['bucket']}/{named['key']} will stay unreadable, and raise no alarm."
     )
-    left = counted(found["unrecoverable"], "unrecoverable object")
+    found = await api.post(client, api.ScrubStatus, "scrub/dismiss", **named)
+    left = counted(found.unrecoverable, "unrecoverable object")
     echo_response(found, [f"Dismissed; {left} left."], is_json=is_json)
 
 
-async def _wait(client: AdminClient, found: Any) -> Any:
+async def _wait(client: AdminClient, found: api.ScrubStatus) -> api.ScrubStatus:
     """Print the progress to stderr until the pass has ended or is paused, and return the final status."""
-    number, shown = (found["current"] or {}).get("number"), ""
-    while found["state"] == "running" and found["current"]["number"] == number:
-        if found["current"]["objects"] and (line := _progress(found["current"])) != shown:
+    number, shown = found.current and found.current.number, ""
+    while found.state == "running" and found.current and found.current.number == number:
+        if found.current.objects and (line := _progress(found.current)) != shown:
             echo(shown := line, err=True)
         await asyncio.sleep(_POLL_S)
-        found = await client.api("GET", "scrub")
+        found = await api.get(client, api.ScrubStatus, "scrub")
     return found
 
 
-def _name(entry: Mapping[str, str]) -> str:
-    if not entry["key"] and not entry["upload_id"]:
-        return f"catalog of {entry['bucket']}" if entry["bucket"] else "catalog"
-    name = f"{entry['bucket']}/{entry['key']}"
-    if not entry["version_id"]:
-        return f"{name} (upload {entry['upload_id']})"
-    return name if entry["version_id"] == "null" else f"{name} (version {entry['version_id']})"
+def _name(entry: api.UnrecoverableObject) -> str:
+    if not entry.key and not entry.upload_id:
+        return f"catalog of {entry.bucket}" if entry.bucket else "catalog"
+    name = f"{entry.bucket}/{entry.key}"
+    if not entry.version_id:
+        return f"{name} (upload {entry.upload_id})"
+    return name if entry.version_id == "null" else f"{name} (version {entry.version_id})"
 
 
-def _keepers(entry: Mapping[str, Any]) -> str:
-    keepers = ["the restore window"] if entry.get("is_in_window") else []
-    keepers += (f"snapshot {name}" for name in entry.get("snapshots", ()))
+def _keepers(entry: api.UnrecoverableObject) -> str:
+    keepers = ["the restore window"] if entry.is_in_window else []
+    keepers += (f"snapshot {name}" for name in entry.snapshots)
     return f", held by {', '.join(keepers)}" if keepers else ""
 
 
-def _remedy(entry: Mapping[str, Any]) -> str:
+def _remedy(entry: api.UnrecoverableObject) -> str:
     dismiss = "`objstore-node scrub dismiss BUCKET KEY` accepts the loss and ends the alarm."
-    if entry.get("snapshots"):
+    if entry.snapshots:
         return (
             "A version that snapshots hold stays listed after you replace or delete its object. Then delete those snapshots with "
             f"`objstore-node snapshot remove BUCKET SNAPSHOT`. If you keep them, or the version is still listed, {dismiss}"
         )
-    if ":" in entry["version_id"]:
+    if ":" in entry.version_id:
         return f"A version whose ID has colons is kept only by the restore window, and cannot be deleted. {dismiss}"
-    if entry["version_id"]:
+    if entry.version_id:
         return (
             "Upload each object again, from its source or from a backup restored with --as-new, or delete it. "
             f"Delete a noncurrent version by its version ID. If object lock denies that, {dismiss}"
         )
-    if entry["key"]:
+    if entry.key:
         return "Abort each upload by its ID, and start it again."
     return (
         "For damage without a key, restore a backup into empty directories, or copy the readable objects into a new store. "
@@ -195,38 +194,38 @@ def _remedy(entry: Mapping[str, Any]) -> str:
     )
 
 
-def _progress(one: Mapping[str, Any]) -> str:
-    objects = f"{one['objects']:,} of {one['objects_total']:,} objects"
-    size = f"{format_size(one['bytes'])} of {format_size(one['bytes_total'])}"
-    return f"{one['percent']:g}% done: {objects}, {size}"
+def _progress(one: api.ScrubPass) -> str:
+    objects = f"{one.objects:,} of {one.objects_total:,} objects"
+    size = f"{format_size(one.bytes)} of {format_size(one.bytes_total)}"
+    return f"{one.percent:g}% done: {objects}, {size}"
 
 
-def _pass_lines(title: str, one: Mapping[str, Any]) -> Iterator[str]:
-    scope = f"bucket {one['bucket']}" if one["bucket"] else "the whole store"
-    if one["ended"] is None:
-        yield f"{title}: {scope}, started {one['started']}"
-        if one["objects_total"]:
+def _pass_lines(title: str, one: api.ScrubPass) -> Iterator[str]:
+    scope = f"bucket {one.bucket}" if one.bucket else "the whole store"
+    if one.ended is None:
+        yield f"{title}: {scope}, started {one.started}"
+        if one.objects_total:
             yield f"  {_progress(one)}"
     else:
-        yield f"{title}: {scope}, {one['result']}, ended {one['ended']}"
-        yield f"  verified {counted(one['objects'], 'object')}, {format_size(one['bytes'])}"
-    lost = counted(one["unrecoverable"], "object")
-    yield f"  {counted(one['found'], 'fault')} found, {one['repaired']} repaired, {lost} unrecoverable"
-    for reason in one["skipped"]:
+        yield f"{title}: {scope}, {one.result}, ended {one.ended}"
+        yield f"  verified {counted(one.objects, 'object')}, {format_size(one.bytes)}"
+    lost = counted(one.unrecoverable, "object")
+    yield f"  {counted(one.found, 'fault')} found, {one.repaired} repaired, {lost} unrecoverable"
+    for reason in one.skipped:
         yield f"  SKIPPED: {reason}"
 
 
-def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
-    hint = "; `objstore-node scrub resume` continues it" if found["state"] == "paused" else ""
-    yield f"The scrub is {found['state']}{hint}."
-    for title, key in (("Current pass", "current"), ("Last pass", "last")):
-        if found[key] is not None:
-            yield from _pass_lines(title, found[key])
-    yield f"Last complete pass over the whole store: {found['last_complete'] or 'none'}"
-    if found["next"] is not None:
-        yield f"Next pass: {found['next']}"
-    elif not found["interval_s"]:
+def _status_lines(found: api.ScrubStatus) -> Iterator[str]:
+    hint = "; `objstore-node scrub resume` continues it" if found.state == "paused" else ""
+    yield f"The scrub is {found.state}{hint}."
+    for title, one in (("Current pass", found.current), ("Last pass", found.last)):
+        if one is not None:
+            yield from _pass_lines(title, one)
+    yield f"Last complete pass over the whole store: {found.last_complete or 'none'}"
+    if found.next is not None:
+        yield f"Next pass: {found.next}"
+    elif not found.interval_s:
         yield "No passes are scheduled, because scrub_interval_s is 0."
-    if found["unrecoverable"]:
-        count = counted(found["unrecoverable"], "damaged object")
+    if found.unrecoverable:
+        count = counted(found.unrecoverable, "damaged object")
         yield f"UNRECOVERABLE: {count}; `objstore-node scrub list` shows which."

@@ -11,9 +11,10 @@ from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo, echo_json, echo_row, format_size
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -73,24 +74,26 @@ async def watch(
     path, exit_code = f"buckets/{quote(bucket, safe='')}/changes", 0
     while True:
         page = await _poll(client, path, {**query, "token": token}, retries=not once)
-        _print(page, as_json=is_json)
-        if page["gap"]:
+        _print(page, is_json=is_json)
+        if page.gap:
             exit_code = _GAP_EXIT_CODE
-        if page["token"] != token:
-            token = page["token"]
+        if page.token != token:
+            token = page.token
             _save(token_file, token)
         elif once:
             return exit_code
 
 
-async def _poll(client: AdminClient, path: str, query: dict[str, str], *, retries: bool) -> Any:
+async def _poll(
+    client: AdminClient, path: str, query: dict[str, str], *, retries: bool
+) -> api.Changes:
     import asyncio  # noqa: PLC0415 - keeps `--help` fast
     from http.client import HTTPException  # noqa: PLC0415
 
     reported = ""
     while True:
         try:
-            return await client.api("GET", path, query=query)
+            return await api.get(client, api.Changes, path, **query)
         except (OSError, HTTPException, RequestError) as error:
             if isinstance(error, RequestError) and error.code not in _TRANSIENT_CODES:
                 raise
@@ -102,18 +105,16 @@ async def _poll(client: AdminClient, path: str, query: dict[str, str], *, retrie
         await asyncio.sleep(_RETRY_S)
 
 
-def _print(page: Any, *, as_json: bool) -> None:
-    if page["gap"]:
+def _print(page: api.Changes, *, is_json: bool) -> None:
+    if page.gap:
         echo("Gap: some changes are no longer available. List the bucket again.", err=True)
-        if as_json:
+        if is_json:
             echo_json('{"gap": true}')
-    for change in page["changes"]:
-        if as_json:
-            echo_json(json.dumps(change, ensure_ascii=False))
-            continue
-        size = "-" if change["is_delete_marker"] else format_size(change["size"])
-        version = f"  {change['version_id']}" if change["version_id"] else ""
-        echo(f"{change['time']}  {change['cause']:<13} {size:>10}{version}  {change['key']}")
+    for change, row in api.rows(page, "changes", page.changes):
+        size = "-" if change.is_delete_marker else format_size(change.size)
+        version = f"  {change.version_id}" if change.version_id else ""
+        line = f"{change.time}  {change.cause:<13} {size:>10}{version}  {change.key}"
+        echo_row(row, line, is_json=is_json)
 
 
 def _load(path: Path | None) -> str:

@@ -62,7 +62,7 @@ class WarehouseNamespace(Struct, frozen=True):
 
     levels: tuple[str, ...]
     tables: list[str]
-    views: list[str]
+    views: list[str] = []
 
 
 class WarehouseStatus(Struct, frozen=True, kw_only=True):

@@ -61,6 +61,8 @@ IRREVERSIBLE = {
         "cluster resolve",
     ),
     *("pitr window", "snapshot remove", "master-key protect"),
+    *("clock", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
+    *("snapshot restore", "snapshot schedule set"),
 }
 
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
-import msgspec
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.admin.tolerance import report_lines
 from objstore.cli.errors import RequestError
+from objstore.cli.healing import progress_text
 from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 __all__ = ["explain", "locate", "search", "share", "status"]
 
 _SPACE_S: Final = 5.0
+_UNKNOWN: Final = {
+    "policy-warnings": "Stored policies were not checked",
+    "tolerance": "The fault tolerance is unknown",
+    "capacity": "The size of the data is unknown",
+}
 _top: Final = click.Group()
 """Holds the top-level commands, which `cli/main.py` imports by name."""
 
@@ -44,9 +49,9 @@ async def locate(
     parameters = {"bucket": bucket, "key": key}
     if version_id is not None:
         parameters["version_id"] = version_id
-    found = await client.api("GET", "explain", query=parameters)
-    cluster = await client.api("GET", "cluster")
-    places = {drive["slot"]: drive["directory"] for drive in cluster["drives"]}
+    found = await api.get(client, api.Explanation, "explain", **parameters)
+    cluster = await api.get(client, api.Cluster, "cluster")
+    places = {drive.slot: drive.directory for drive in cluster.drives}
     echo_response(found, _placement_lines(found, places), is_json=is_json)
 
 
@@ -59,21 +64,21 @@ def _redundancy(scheme: str) -> str:
     return f"{scheme} erasure coding" if data > 1 else counted(1 + parity, "copy", "copies")
 
 
-def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Iterator[str]:
-    where = f"hash {found['hash']}, catalog partition {found['partition']}"
-    yield f"{format_size(found['size'])}, {where}"
-    if found["is_inline"]:
+def _placement_lines(found: api.Explanation, places: Mapping[str, str]) -> Iterator[str]:
+    where = f"hash {found.hash}, catalog partition {found.partition}"
+    yield f"{format_size(found.size)}, {where}"
+    if found.is_inline:
         yield "The data is stored inline in the catalog."
         return
-    yield f"{counted(found['blocks_count'], 'block')}, stored as {_redundancy(found['scheme'])}"
-    for block in found["blocks"]:
-        ring = f"partition {block['partition']} of ring {block['ring_version']}"
-        yield f"part {block['part']}, block {block['number']}: {ring}"
-        for shard in block["shards"]:
-            slot = shard["slot"]
-            yield f"  {shard['number']:>2}  {shard['state']:<8} {places.get(slot, slot or 'no drive')}"
-    if found["blocks_count"] > len(found["blocks"]):
-        yield f"... and {counted(found['blocks_count'] - len(found['blocks']), 'more block')}"
+    yield f"{counted(found.blocks_count, 'block')}, stored as {_redundancy(str(found.scheme))}"
+    for block in found.blocks:
+        ring = f"partition {block.partition} of ring {block.ring_version}"
+        yield f"part {block.part}, block {block.number}: {ring}"
+        for shard in block.shards:
+            slot = shard.slot or "no drive"
+            yield f"  {shard.number:>2}  {shard.state:<8} {places.get(slot, slot)}"
+    if found.blocks_count > len(found.blocks):
+        yield f"... and {counted(found.blocks_count - len(found.blocks), 'more block')}"
 
 
 @admin_command(
@@ -86,87 +91,69 @@ def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Ite
 )
 async def status(client: AdminClient, *, is_json: bool) -> int:
     # In this order, the problems include the losses of every rebuild that is shown as finished.
-    activity = await client.api("GET", "activity")
-    cluster = await client.api("GET", "cluster")
-    warnings = (await _optional(client, "policy-warnings", "Stored policies were not checked")).get(
-        "policy_warnings", []
-    )
-    tolerance = await _optional(client, "tolerance", "The fault tolerance is unknown")
+    activity = await api.get(client, api.Activity, "activity")
+    cluster = await api.get(client, api.Cluster, "cluster")
+    policies = await _optional(client, api.PolicyWarnings, "policy-warnings")
+    tolerance = await _optional(client, api.FaultTolerance, "tolerance")
     space = await _space(client)
-    jobs = activity["jobs"] + activity.get("other_jobs", [])
     lines = chain(
-        _status_lines(cluster, jobs, is_stopped=client.has_store_open),
+        _status_lines(cluster, activity, is_stopped=client.has_store_open),
         [space_line(**space)] if space else (),
-        _warning_lines(warnings),
-        report_lines(tolerance) if tolerance else (),
+        *(one.lines() for one in (policies.policy_warnings if policies else ())),
+        tolerance.lines() if tolerance else (),
     )
-    echo_response(
-        cluster
-        | activity
-        | space
-        | {"policy_warnings": warnings, "fault_tolerance": tolerance or None},
-        lines,
-        is_json=is_json,
-    )
-    return int(bool(cluster["problems"]))
+    more = (api.raw(policies) if policies else {"policy_warnings": []}) | {
+        "fault_tolerance": tolerance
+    }
+    echo_response(api.raw(cluster) | api.raw(activity) | space | more, lines, is_json=is_json)
+    return int(bool(cluster.problems))
 
 
-async def _optional(client: AdminClient, path: str, failure: str) -> Any:
+async def _optional(client: AdminClient, kind: type[api.T], path: str) -> api.T | None:
     """Get a part of the status that may be missing."""
     try:
-        return await client.api("GET", path)
+        return await api.get(client, kind, path)
     except RequestError as error:
         if error.code != "NoSuchPath":  # an older server
-            echo(f"{failure}: {error}", err=True)
-        return {}
+            echo(f"{_UNKNOWN[path]}: {error}", err=True)
+        return None
 
 
 async def _space(client: AdminClient) -> dict[str, Any]:
     """Get the logical and physical bytes. An unavailable catalog must not hold up the status."""
-    failure = "The size of the data is unknown"
     try:
         async with asyncio.timeout(_SPACE_S):
-            found = await _optional(client, "capacity", failure)
+            found = await _optional(client, api.Capacity, "capacity")
     except TimeoutError:
-        echo(f"{failure}: the catalog did not respond in time", err=True)
+        echo(f"{_UNKNOWN['capacity']}: the catalog did not respond in time", err=True)
         return {}
     names = ("logical_bytes", "physical_bytes", "is_physical_partial")
-    return {name: found[name] for name in names if name in found}
+    return {name: getattr(found, name) for name in names if found and name in api.raw(found)}
 
 
-def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
-    from objstore.service.policy_warnings import PolicyWarning  # noqa: PLC0415
-
-    for warning in warnings:
-        yield from PolicyWarning(**warning).lines()
-
-
-def _work_left(job: Mapping[str, Any]) -> str:
-    from objstore.cli.healing import progress_text  # noqa: PLC0415 - `--help` does not need it
-    from objstore.jobs.heal_progress import HealProgress  # noqa: PLC0415
-
-    if job.get("progress"):
-        return f": {progress_text(msgspec.convert(job['progress'], HealProgress))}"
-    return "" if job["left"] is None else f", {job['left']} remaining"
+def _work_left(job: api.OtherJob) -> str:
+    if job.progress:
+        return f": {progress_text(job.progress)}"
+    return "" if job.left is None else f", {job.left} remaining"
 
 
 def _status_lines(
-    cluster: Mapping[str, Any], jobs: list[dict[str, Any]], *, is_stopped: bool = False
+    cluster: api.Cluster, activity: api.Activity, *, is_stopped: bool = False
 ) -> Iterator[str]:
-    online = sum(drive["is_up"] for drive in cluster["drives"])
-    drives = f"{online} of {counted(len(cluster['drives']), 'drive')} online"
-    yield f"{cluster['state']}, {drives}, objects stored as {_redundancy(cluster['scheme'])}"
-    for drive in cluster["drives"]:
-        free = f"{format_size(drive['free_bytes'])} of {format_size(drive['size_bytes'])} free"
-        yield f"  {drive['directory']}  {free if drive['is_up'] else 'OFFLINE: ' + drive['cause']}"
-    for name, problem in cluster["problems"].items():
+    online = sum(drive.is_up for drive in cluster.drives)
+    drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
+    yield f"{cluster.state}, {drives}, objects stored as {_redundancy(cluster.scheme)}"
+    for drive in cluster.drives:
+        free = f"{format_size(drive.free_bytes)} of {format_size(drive.size_bytes)} free"
+        yield f"  {drive.directory}  {free if drive.is_up else 'OFFLINE: ' + drive.cause}"
+    for name, problem in cluster.problems.items():
         yield f"{name}: {problem}"
-    for job in jobs:
-        if job["is_running"]:
+    for job in (*activity.jobs, *activity.other_jobs):
+        if job.is_running:
             left = _work_left(job)
-            yield f"Job {job['name']} {'waits for the server' if is_stopped else 'is running'}{left}"
-        if job.get("error"):
-            yield f"Job {job['name']} failed and is being retried: {job['error']}"
+            yield f"Job {job.name} {'waits for the server' if is_stopped else 'is running'}{left}"
+        if job.error:
+            yield f"Job {job.name} failed and is being retried: {job.error}"
 
 
 @admin_command(
@@ -200,13 +187,10 @@ def _status_lines(
     help="Maximum number of objects to list.",
 )
 async def search(client: AdminClient, /, *, is_json: bool, limit: int, **parameters: str) -> None:
-    found = await client.api("GET", "search", query={**parameters, "limit": str(limit)})
-    lines = [
-        f"{one['modified']}  {format_size(one['size']):>10}  {one['key']}"
-        for one in found["objects"]
-    ]
-    total = f"{counted(found['found'], 'object')}, {format_size(found['bytes'])}"
-    if found["found"] > len(lines):
+    found = await api.get(client, api.Found, "search", **parameters, limit=str(limit))
+    lines = [f"{one.modified}  {format_size(one.size):>10}  {one.key}" for one in found.objects]
+    total = f"{counted(found.found, 'object')}, {format_size(found.bytes)}"
+    if found.found > len(lines):
         total += f"; showing the first {len(lines)} (see --limit)"
     echo_response(found, [*lines, total], is_json=is_json)
 
@@ -238,18 +222,18 @@ def share() -> None:
 )
 @click.option("--hours", type=click.FloatRange(0.01, 168), default=24, hidden=True)
 async def share_add(
-    client: AdminClient, bucket: str, key: str, seconds: int | None, hours: float
+    client: AdminClient, /, *, seconds: int | None, hours: float, is_json: bool, **named: str
 ) -> None:
-    parameters = {"bucket": bucket, "key": key, "expires_s": seconds or round(hours * 3600)}
-    echo((await client.api("POST", "shares", parameters))["url"])
+    expires_s = seconds or round(hours * 3600)
+    link = await api.post(client, api.ShownShare, "shares", **named, expires_s=expires_s)
+    echo_response(link, [link.url], is_json=is_json)
 
 
 @admin_command(share, "list", "List active share links.", "  objstore-node share list", reads=True)
 async def share_list(client: AdminClient, *, is_json: bool) -> None:
-    found = await client.api("GET", "shares")
+    found = await api.get(client, api.Shares, "shares")
     lines = [
-        f"{one['id']}  until {one['expires']}  {one['by']}  {one['bucket']}/{one['key']}"
-        for one in found["shares"]
+        f"{one.id}  until {one.expires}  {one.by}  {one.bucket}/{one.key}" for one in found.shares
     ]
     echo_response(found, lines, is_json=is_json)
 

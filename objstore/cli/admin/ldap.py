@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import json
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_response
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -42,16 +43,15 @@ def ldap() -> None:
 )
 @click.argument("user", default="", metavar="[USER]")
 async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
-    response = await client.api("POST", "ldap/test", {"user": user})
-    if is_json:
-        echo_json(json.dumps(response, indent=2))
-    for step in () if is_json else response["steps"]:
-        if step["step"] == "connect":
-            echo(step["server"])
-        echo(f"  {'ok' if step['is_ok'] else 'FAILED':<7}{step['step']:<18}{step['detail']}")
-        if warning := step.get("warning"):
-            echo(f"  WARNING {warning}")
-    return int(not all(step["is_ok"] for step in response["steps"]))
+    response = await api.post(client, api.LdapTestResult, "ldap/test", user=user)
+    echo_response(response, (), is_json=is_json)
+    for step in () if is_json else response.steps:
+        if step.step == "connect":
+            echo(step.server)
+        echo(f"  {'ok' if step.is_ok else 'FAILED':<7}{step.step:<18}{step.detail}")
+        if step.warning:
+            echo(f"  WARNING {step.warning}")
+    return int(not all(step.is_ok for step in response.steps))
 
 
 @admin_command(
@@ -64,13 +64,13 @@ async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
 @_POLICIES
 @_USER
 @_GROUP
-async def attach(client: AdminClient, policies: tuple[str, ...], user: str, group: str) -> None:
-    change = {"user": user, "group": group, "attach": policies}
-    response = await client.api("POST", "ldap/policies", change)
-    added = ", ".join(response["attached"])
-    echo(
-        f"Attached {added} to {response['dn']}." if added else "The policies are already attached."
-    )
+async def attach(
+    client: AdminClient, /, policies: Sequence[str], *, is_json: bool, **who: str
+) -> None:
+    change = await api.post(client, api.LdapPolicyChanged, "ldap/policies", **who, attach=policies)
+    added = ", ".join(change.attached)
+    line = f"Attached {added} to {change.dn}." if added else "The policies are already attached."
+    echo_response(change, [line], is_json=is_json)
 
 
 @admin_command(
@@ -82,13 +82,14 @@ async def attach(client: AdminClient, policies: tuple[str, ...], user: str, grou
 @_POLICIES
 @_USER
 @_GROUP
-async def detach(client: AdminClient, policies: tuple[str, ...], user: str, group: str) -> int:
-    change = {"user": user, "group": group, "detach": policies}
-    response = await client.api("POST", "ldap/policies", change)
-    if response["detached"]:
-        echo(f"Detached {', '.join(response['detached'])} from {response['dn']}.")
-    if missing := sorted(set(policies) - set(response["detached"])):
-        echo(f"Not attached to {response['dn']}: {', '.join(missing)}", err=True)
+async def detach(
+    client: AdminClient, /, policies: Sequence[str], *, is_json: bool, **who: str
+) -> int:
+    change = await api.post(client, api.LdapPolicyChanged, "ldap/policies", **who, detach=policies)
+    line = f"Detached {', '.join(change.detached)} from {change.dn}."
+    echo_response(change, [line] if change.detached else (), is_json=is_json)
+    if missing := sorted(set(policies) - set(change.detached)):
+        echo(f"Not attached to {change.dn}: {', '.join(missing)}", err=True)
     return int(bool(missing))
 
 
@@ -100,11 +101,8 @@ async def detach(client: AdminClient, policies: tuple[str, ...], user: str, grou
     reads=True,
 )
 async def list_policies(client: AdminClient, *, is_json: bool) -> None:
-    response = await client.api("GET", "ldap/policies")
-    if is_json:
-        echo_json(json.dumps(response, indent=2))
-        return
-    for one in response["attachments"]:
-        echo(f"{one['kind']:<6}{one['dn']}: {', '.join(one['policies'])}")
-    if not response["attachments"]:
+    found = await api.get(client, api.LdapPolicyList, "ldap/policies")
+    lines = [f"{one.kind:<6}{one.dn}: {', '.join(one.policies)}" for one in found.attachments]
+    echo_response(found, lines, is_json=is_json)
+    if not (lines or is_json):
         echo("No LDAP user or group has a policy.", err=True)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.options import hidden_flag
@@ -77,7 +78,10 @@ async def preview(
     if file is not None:
         request |= _read(file)
     report = await _scan(client, request)
-    echo_response(report, _lines(report), is_json=is_json)
+    ending = {"includes_uploads": True, "next": None}
+    echo_response(
+        report, _lines(api.decode(api.LifecyclePreview, report | ending)), is_json=is_json
+    )
 
 
 def _read(file: BinaryIO) -> dict[str, Any]:
@@ -100,13 +104,15 @@ async def _scan(client: AdminClient, request: dict[str, Any]) -> dict[str, Any]:
     after: str | None = ""
     is_terminal = sys.stderr.isatty()
     while after is not None:
-        page = await client.api("POST", "lifecycle-preview", request | {"after": after})
-        scanned, pages, after = scanned + page["scanned"], pages + 1, page["next"]
-        for result in page["results"]:
-            group = (result["rule_id"], result["action"], result["storage_class"])
-            total = totals.setdefault(group, result | {"count": 0, "bytes": 0, "samples": []})
+        page = await api.post(
+            client, api.LifecyclePreview, "lifecycle-preview", **request, after=after
+        )
+        scanned, pages, after = scanned + page.scanned, pages + 1, page.next
+        for result, row in api.rows(page, "results", page.results):
+            group = (result.rule_id, result.action, result.storage_class)
+            total = totals.setdefault(group, row | {"count": 0, "bytes": 0, "samples": []})
             for name in ("count", "bytes", "samples"):
-                total[name] += result[name]
+                total[name] += row[name]
             del total["samples"][request["samples"] :]
         progress = f"Examined {scanned:,} versions and uploads so far"
         if is_terminal:
@@ -114,24 +120,24 @@ async def _scan(client: AdminClient, request: dict[str, Any]) -> dict[str, Any]:
         elif after and pages % 20 == 1:
             click.echo(progress, err=True)
     results = [totals[group] for group in sorted(totals)]
-    return {"bucket": request["bucket"], "at": page["at"], "scanned": scanned, "results": results}
+    return {"bucket": request["bucket"], "at": page.at, "scanned": scanned, "results": results}
 
 
-def _lines(report: dict[str, Any]) -> Iterator[str]:
-    at = report["at"].replace(".000Z", "Z")
-    for result in report["results"]:
-        phrase, noun = _ACTIONS[result["action"]]
-        action = phrase.format(counted(result["count"], noun), result["storage_class"])
-        yield f"Rule {result['rule_id']} {action} ({format_size(result['bytes'])})"
-        for sample in result["samples"]:
-            version = sample["version_id"]
+def _lines(report: api.LifecyclePreview) -> Iterator[str]:
+    at = report.at.replace(".000Z", "Z")
+    for result in report.results:
+        phrase, noun = _ACTIONS[result.action]
+        action = phrase.format(counted(result.count, noun), result.storage_class)
+        yield f"Rule {result.rule_id} {action} ({format_size(result.bytes)})"
+        for sample in result.samples:
+            version = sample.version_id
             suffix = "" if version in {None, "null"} else f"  (version {version})"
-            yield f"  {sample['due'][:10]}  {format_size(sample['size']):>10}  {sample['key']}{suffix}"
-        if result["samples"] and (more := result["count"] - len(result["samples"])):
+            yield f"  {sample.due[:10]}  {format_size(sample.size):>10}  {sample.key}{suffix}"
+        if result.samples and (more := result.count - len(result.samples)):
             yield f"  ... and {more:,} more"
-    if not report["results"]:
+    if not report.results:
         yield f"No action is due by {at}."
-    examined = counted(report["scanned"], "version or upload", "versions and uploads")
+    examined = counted(report.scanned, "version or upload", "versions and uploads")
     yield f"Dry run until {at}: examined {examined}, changed nothing."
 
 

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.options import duration, option_group
+from objstore.cli.confirmation import confirm, will_ask, yes_option
+from objstore.cli.options import Parsed, duration, option_group
 from objstore.cli.output import echo_response, format_size
-from objstore.config.quantities import format_duration
+from objstore.clock import SystemClock
+from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -40,18 +45,29 @@ restore_options: Final = option_group(
         "--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix."
     ),
     *(click.option(name, is_flag=True, help=text) for name, text in _FLAGS.items()),
+    yes_option,
 )
 """The options that restores to a time and to a snapshot share."""
 
 
-@click.group(short_help="Restore a bucket or prefix to a point in time.")
+def _time(text: str) -> str:
+    """Turn `10m ago` into a time, by this machine's clock. The server reads any other text."""
+    if not text.endswith("ago"):
+        return text
+    age_s = parse_duration(re.sub(r"ago$|(?<=[smhdw])(econd|inute|our|ay|eek)s?", "", text))
+    return datetime.fromtimestamp(max(0, SystemClock().now() / 1000 - age_s), UTC).isoformat()
+
+
+@click.group(short_help="Undo deletions and overwrites: restore to a point in time.")
 def pitr() -> None:
-    """Point-in-time restore: return a bucket or prefix to the state that it had at an earlier time.
+    """Point-in-time restore: undo deletions and overwrites by returning a bucket, a prefix or a key to an earlier time.
+
+    The bucket must have had versioning or a restore window at that time. Otherwise, see `snapshot restore` and `restore`.
 
     \b
     Examples:
       objstore-node pitr window photos 7d
-      objstore-node pitr restore photos --at 2030-01-31T09:30:00Z --dry-run
+      objstore-node pitr restore photos --at "10m ago" --prefix cat.jpg
     """  # noqa: D301 - what click reads
 
 
@@ -59,14 +75,21 @@ def pitr() -> None:
     pitr,
     "restore",
     "Restore a bucket or prefix to a point in time.\n\n"
+    "Choose a time at which the objects existed. Keys that were created later are deleted, so try --dry-run first, or name one "
+    "key with --prefix. The bucket needs versioning or a restore window (`pitr window`).\n\n"
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
-    "  objstore-node pitr restore photos --at 2030-01-31T09:30:00Z --dry-run\n"
+    '  objstore-node pitr restore photos --at "10m ago" --dry-run\n'
     "  objstore-node pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
 )
 @click.argument("bucket")
-@click.option("--at", required=True, metavar="TIME", help="ISO 8601 time with a time zone.")
+@click.option(
+    "--at",
+    required=True,
+    type=Parsed("TIME", _time),
+    help='ISO 8601 time with a time zone, or "DURATION ago".',
+)
 @click.option(
     "--allow-incomplete",
     is_flag=True,
@@ -82,12 +105,17 @@ async def run_restore(
 ) -> int:
     """Start a restore, wait for it and report it. Return the exit code."""
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
-    run = await client.api("POST", "restores", request)
+    if request["allow_data_loss"] and not request["dry_run"]:
+        scope = f"{request['bucket']}/{request['prefix']}"
+        confirm(
+            f"What this restore overwrites or deletes in {scope} may be lost for good. --dry-run lists the keys."
+        )
+    run: api.Restore = await api.post(client, api.AnyRestore, "restores", **request)
     if not no_wait:
-        click.echo(f"Started restore {run['id']}", err=True)
+        click.echo(f"Started restore {run.id}", err=True)
         run = await _wait(client, run)
     echo_response(run, _report(run), is_json=is_json)
-    return int(not no_wait and (run["state"] != "done" or run["failed"] + run["skipped"] > 0))
+    return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
 
 
 @admin_command(
@@ -101,11 +129,11 @@ async def run_restore(
 @click.argument("name", metavar="[ID]", required=False)
 async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
     if name:
-        run = await client.api("GET", _path(name), query={"bucket": bucket})
+        run = await api.get(client, api.AnyRestore, _path(name), bucket=bucket)
         echo_response(run, _report(run), is_json=is_json)
         return
-    found = await client.api("GET", "restores", query={"bucket": bucket})
-    lines = [f"{run['id']}  {_title(run)}: {_counts(run)}" for run in found["restores"]]
+    found = await api.get(client, api.AnyRestores, "restores", bucket=bucket)
+    lines = [f"{one.id}  {_title(one)}: {_counts(one)}" for one in found.restores]
     echo_response(found, lines or ["The bucket has no restores."], is_json=is_json)
 
 
@@ -118,7 +146,8 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
 async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
-    run = await _wait(client, await client.api("DELETE", _path(name), query={"bucket": bucket}))
+    response = await client.api("DELETE", _path(name), query={"bucket": bucket})
+    run = await _wait(client, api.decode(api.AnyRestore, response))
     echo_response(run, _report(run), is_json=is_json)
 
 
@@ -142,11 +171,19 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
 )
 @click.argument("bucket")
 @click.argument("seconds", metavar="[DURATION]", required=False, callback=_seconds)
+@yes_option
 async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_json: bool) -> None:
-    if seconds is None:
-        found = await client.api("GET", "restore-window", query={"bucket": bucket})
-    else:
-        found = await client.api("PUT", "restore-window", {"bucket": bucket, "seconds": seconds})
+    if seconds is None or will_ask():
+        found = await api.get(client, api.RestoreWindowStatus, "restore-window", bucket=bucket)
+        if seconds is not None and seconds < found.seconds:
+            age = f" more than {format_duration(seconds)} ago" if seconds else ""
+            held = f"The window holds {counted(found.versions, 'version')} ({format_size(found.bytes)})."
+            confirm(
+                f"{held} What was overwritten or deleted in {bucket}{age} will be lost for good."
+            )
+    if seconds is not None:
+        request = {"bucket": bucket, "seconds": seconds}
+        found = await api.put(client, api.RestoreWindowStatus, "restore-window", **request)
     echo_response(found, _window_lines(found), is_json=is_json)
 
 
@@ -154,92 +191,88 @@ def _path(name: str) -> str:
     return f"restores/{quote(name, safe='')}"
 
 
-async def _wait(client: AdminClient, run: Any) -> Any:
+async def _wait(client: AdminClient, run: api.Restore) -> api.Restore:
     """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 
-    await client.run_job("restore", run["id"])
+    await client.run_job("restore", run.id)
     clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
-    while run["state"] == "running":
-        if run["error"] not in {"", error}:
-            click.echo(f"{clear}Retrying: {run['error']}", err=True)
-        error = run["error"]
+    while run.state == "running":
+        if run.error not in {"", error}:
+            click.echo(f"{clear}Retrying: {run.error}", err=True)
+        error = run.error
         if clear:
-            click.echo(
-                f"{clear}{_PHASES[run.get('phase', 'copy')]}: {_counts(run)}", nl=False, err=True
-            )
+            click.echo(f"{clear}{_PHASES[run.phase]}: {_counts(run)}", nl=False, err=True)
         await asyncio.sleep(_POLL_S)
-        run = await client.api("GET", _path(run["id"]), query={"bucket": run["bucket"]})
+        run = await api.get(client, api.AnyRestore, _path(run.id), bucket=run.bucket)
     click.echo(clear, nl=False, err=True)
     return run
 
 
-def _title(run: Mapping[str, Any]) -> str:
-    kind = "Dry run" if run["dry_run"] else "Restore"
-    target = f"snapshot {run['snapshot']}" if run.get("snapshot") else run["at"]
-    return f"{kind} of {run['bucket']}/{run['prefix']} to {target} ({run['state']})"
+def _title(run: api.Restore) -> str:
+    kind = "Dry run" if run.dry_run else "Restore"
+    target = f"snapshot {run.snapshot}" if run.snapshot else run.at
+    return f"{kind} of {run.bucket}/{run.prefix} to {target} ({run.state})"
 
 
-def _counts(run: Mapping[str, Any]) -> str:
-    others = ", ".join(
-        f"{run[name]:,} {name}" for name in ("deleted", "unchanged", "skipped", "failed")
-    )
-    return f"{run['restored']:,} restored ({format_size(run['bytes'])}), {others}"
+def _counts(run: api.Restore) -> str:
+    others = f"{run.deleted:,} deleted, {run.unchanged:,} unchanged, {run.skipped:,} skipped, {run.failed:,} failed"
+    return f"{run.restored:,} restored ({format_size(run.bytes)}), {others}"
 
 
-def _report(run: Mapping[str, Any]) -> Iterator[str]:
-    yield f"{run['id']}  {_title(run)}"
+def _report(run: api.Restore) -> Iterator[str]:
+    yield f"{run.id}  {_title(run)}"
     yield from change_lines(run)
     yield from _notes(run)
 
 
-def change_lines(run: Mapping[str, Any]) -> Iterator[str]:
-    for change in run["changes"]:
-        yield f"  {change['action']:<8} {change['key']}"
-    if more := run["restored"] + run["deleted"] - len(run["changes"]):
+def change_lines(run: api.Restore) -> Iterator[str]:
+    for change in run.changes:
+        yield f"  {change.action:<8} {change.key}"
+    if more := run.restored + run.deleted - len(run.changes):
         yield f"  ... and {counted(more, 'more change')}"
-    for failure in run["failures"]:
-        yield f"  {failure['code']}  {failure['key']}: {failure['message']}"
-    if more := run["failed"] + run["skipped"] - len(run["failures"]):
+    for failure in run.failures:
+        yield f"  {failure.code}  {failure.key}: {failure.message}"
+    if more := run.failed + run.skipped - len(run.failures):
         yield f"  ... and {counted(more, 'more failure')}"
     yield _counts(run)
 
 
-def _notes(run: Mapping[str, Any]) -> Iterator[str]:
-    if run["error"]:
-        yield run["error"]
-    codes = {failure["code"] for failure in run["failures"]}
-    yield from (hint.format_map(run) for code, hint in _HINTS.items() if code in codes)
-    if run["customer_encrypted"]:
-        yield f"SSE-C: {counted(run['customer_encrypted'], 'object')} can be read only with the earlier key."
-    if not run["exact"]:
+def _notes(run: api.Restore) -> Iterator[str]:
+    if run.error:
+        yield run.error
+    codes = {failure.code for failure in run.failures}
+    yield from (hint.format(bucket=run.bucket) for code, hint in _HINTS.items() if code in codes)
+    if run.customer_encrypted:
+        yield f"SSE-C: {counted(run.customer_encrypted, 'object')} can be read only with the earlier key."
+    if not run.exact:
         yield "The result is not exact: versions that are permanently deleted or damaged were not considered."
-    if run["dry_run"]:
+    if run.dry_run:
         yield "This dry run changed nothing."
-    elif undo := run.get("undo_snapshot"):
+    elif undo := run.undo_snapshot:
         yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
-        yield f"  objstore-node snapshot restore {run['bucket']} {undo}{_prefix_option(run)}"
-    elif (run["restored"] or run["deleted"]) and not run.get("snapshot"):
-        scope = " the same prefix" if run["prefix"] else ""
-        flag = "" if run["exact"] else " --allow-incomplete"
+        yield f"  objstore-node snapshot restore {run.bucket} {undo}{_prefix_option(run)}"
+    elif (run.restored or run.deleted) and not run.snapshot:
+        scope = " the same prefix" if run.prefix else ""
+        flag = "" if run.exact else " --allow-incomplete"
         option = flag and f" with{flag}"
-        yield f"To undo it, restore{scope} to {run['started']}{option}"
-        yield f"  objstore-node pitr restore {run['bucket']} --at {run['started']}{_prefix_option(run)}{flag}"
-        if run.get("allow_data_loss") and not run["exact"]:
+        yield f"To undo it, restore{scope} to {run.started}{option}"
+        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{_prefix_option(run)}{flag}"
+        if run.allow_data_loss and not run.exact:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
 
 
-def _prefix_option(run: Mapping[str, Any]) -> str:
-    return f" --prefix {shlex.quote(run['prefix'])}" if run["prefix"] else ""
+def _prefix_option(run: api.Restore) -> str:
+    return f" --prefix {shlex.quote(run.prefix)}" if run.prefix else ""
 
 
-def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:
-    seconds = found["seconds"]
+def _window_lines(found: api.RestoreWindowStatus) -> Iterator[str]:
+    seconds = found.seconds
     if not seconds:
         yield "The restore window is off."
     else:
         yield f"Restore window: {format_duration(seconds)}"
-        yield f"Earliest restorable time: {found['earliest']}"
+        yield f"Earliest restorable time: {found.earliest}"
     verb = "Holds" if seconds else "Deleting"
-    if seconds or found["versions"]:
-        yield f"{verb} {counted(found['versions'], 'version')} ({format_size(found['bytes'])})"
+    if seconds or found.versions:
+        yield f"{verb} {counted(found.versions, 'version')} ({format_size(found.bytes)})"

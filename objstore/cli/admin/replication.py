@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
 from collections import Counter
@@ -13,9 +12,10 @@ from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.output import echo, echo_json, echo_response, format_size
+from objstore.cli.output import echo, echo_response, echo_row, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -27,7 +27,6 @@ _STEP_TIMEOUT_S: Final = 900.0
 _RETRY_PAUSES_S: Final = (0.1, 0.5, 2, 4, 8)
 _TRANSIENT: Final = ("DestinationUnavailable", "ServiceUnavailable", "SlowDown", "InternalError")
 _LOG_EVERY_S: Final = 10.0
-_COUNTS: Final = ("verified", "verified_bytes", "not_covered")
 _REMEDIES: Final = {
     ("missing",): "enable paused rules, and run `objstore-node replication resync {bucket}`.",
     ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
@@ -71,30 +70,28 @@ def _path(bucket: str) -> str:
 )
 @click.argument("bucket")
 async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
-    report = await client.api("GET", _path(bucket))
-    destinations = report["destinations"]
+    report = await api.get(client, api.ReplicationReport, _path(bucket))
+    destinations = report.destinations
     lines = [line for one in destinations for line in _status_lines(one)]
     echo_response(report, lines or ["The bucket has no replication rules."], is_json=is_json)
-    return int(
-        any(one["error"] or one["failed"] or one.get("catalog_error") for one in destinations)
-    )
+    return int(any(one.error or one.failed or one.catalog_error for one in destinations))
 
 
-def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
-    name = f"{one['name']} (paused)" if one.get("is_paused") else one["name"]
-    yield f"{name}: {counted(one['backlog'], 'change')} waiting, {one['lag_seconds']:.0f} s behind, {one['failed']:,} failed"
-    if one["is_scanning"] and one.get("is_paused"):
+def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
+    name = f"{one.name} (paused)" if one.is_paused else one.name
+    yield f"{name}: {counted(one.backlog, 'change')} waiting, {one.lag_seconds:.0f} s behind, {one.failed:,} failed"
+    if one.is_scanning and one.is_paused:
         yield "  More versions may be waiting. A scan will find them when a rule is enabled."
-    elif one["is_scanning"]:
-        yield f"  Scanning: {counted(one['scanned'], 'version')} so far"
-    if one["error"]:
-        yield f"  Error: {one['error']}"
-    if one.get("catalog") == "waiting":
-        yield f"  The Iceberg catalog is missing or stale: {one['catalog_error'] or 'it follows its files'}"
-    if one["lost_deletes"]:
-        yield f"  Up to {counted(one['lost_deletes'], 'version deletion')} will not be sent. `replication verify` lists them."
-    for failure in one["failures"]:
-        yield f"  {failure['operation']} {failure['key']} ({failure['version_id']}): {failure['cause']}"
+    elif one.is_scanning:
+        yield f"  Scanning: {counted(one.scanned, 'version')} so far"
+    if one.error:
+        yield f"  Error: {one.error}"
+    if one.catalog == "waiting":
+        yield f"  The Iceberg catalog is missing or stale: {one.catalog_error or 'it follows its files'}"
+    if one.lost_deletes:
+        yield f"  Up to {counted(one.lost_deletes, 'version deletion')} will not be sent. `replication verify` lists them."
+    for failure in one.failures:
+        yield f"  {failure.operation} {failure.key} ({failure.version_id}): {failure.cause}"
 
 
 @admin_command(
@@ -105,9 +102,10 @@ def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
 )
 @click.argument("bucket")
 @_destination_option
-async def resync(client: AdminClient, bucket: str, destination: str) -> None:
+async def resync(client: AdminClient, bucket: str, destination: str, *, is_json: bool) -> None:
     await client.api("POST", f"{_path(bucket)}/resync", {"destination": destination})
-    echo(f"Requested a resync. `objstore-node replication status {bucket}` shows its progress.")
+    line = f"Requested a resync. `objstore-node replication status {bucket}` shows its progress."
+    echo_response({"ok": True}, [line], is_json=is_json)
 
 
 @admin_command(
@@ -129,36 +127,38 @@ async def verify(
     client: AdminClient, /, *, bucket: str, destination: str, is_json: bool, **request: Any
 ) -> int:
     try:
-        found = (await _call(client, "GET", _path(bucket)))["destinations"]
+        found = (await _call(client, api.ReplicationReport, "GET", _path(bucket))).destinations
     except RequestError as error:
         echo(f"{error.code}: {error}", err=True)
         return 2
     codes = []
     for one in found:
-        if destination not in {"", one["name"]}:
+        if destination not in {"", one.name}:
             continue
-        if one["backlog"] or one["is_scanning"]:
-            echo(f"{one['name']}: changes that are not sent yet count as differences.", err=True)
-        run = _Run(bucket, one["name"], is_json=is_json)
+        if one.backlog or one.is_scanning:
+            echo(f"{one.name}: changes that are not sent yet count as differences.", err=True)
+        run = _Run(bucket, one.name, is_json=is_json)
         try:
             await run.compare(client, request)
         except RequestError as error:
             run.error = f"{error.code}: {error}"
         codes.append(run.summarize())
     if not codes:
-        names = ", ".join(one["name"] for one in found) or "none"
+        names = ", ".join(one.name for one in found) or "none"
         echo(f"Nothing was verified. The bucket's replication destinations are: {names}.", err=True)
     return max(codes, default=2)
 
 
-async def _call(client: AdminClient, method: str, path: str, document: Any = None) -> Any:
+async def _call(
+    client: AdminClient, kind: type[api.T], method: str, path: str, body: Any = None
+) -> api.T:
     """Call the admin API, and outlast a short outage of either side."""
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 
     for pause_s in (0, *_RETRY_PAUSES_S):
         await asyncio.sleep(pause_s)
         try:
-            return await client.api(method, path, document, timeout_s=_STEP_TIMEOUT_S)
+            return api.decode(kind, await client.api(method, path, body, timeout_s=_STEP_TIMEOUT_S))
         except (OSError, HTTPException) as error:
             last = RequestError("ServerUnavailable", f"The server does not respond: {error}")
         except RequestError as error:
@@ -175,7 +175,7 @@ class _Run:
         self._bucket = bucket
         self._destination = destination
         self._is_json = is_json
-        self._counts = Counter(dict.fromkeys((*_COUNTS, "failed"), 0))
+        self._counts = Counter(verified=0, verified_bytes=0, not_covered=0, failed=0)
         self._kinds: Counter[str] = Counter()
         self._listed: Counter[str] = Counter()
         self._clear = "\r\x1b[K" if sys.stderr.isatty() else ""
@@ -184,21 +184,19 @@ class _Run:
 
     async def compare(self, client: AdminClient, request: Mapping[str, Any]) -> None:
         document = {**request, "destination": self._destination, "after": ""}
+        path = f"{_path(self._bucket)}/verify"
         while document["after"] is not None:
-            step = await _call(client, "POST", f"{_path(self._bucket)}/verify", document)
-            document["after"] = step["next"]
-            self._counts.update(
-                {name: step[name] for name in _COUNTS}, failed=len(step["failures"])
-            )
-            self._listed[step["phase"]] += step["listed"]
+            step = await _call(client, api.VerificationStep, "POST", path, document)
+            document["after"] = step.next
+            self._counts.update(verified=step.verified, verified_bytes=step.verified_bytes)
+            self._counts.update(not_covered=step.not_covered, failed=len(step.failures))
+            self._listed[step.phase] += step.listed
             click.echo(self._clear, nl=False, err=True)
-            for one in step["failures"]:
-                self._kinds.update(one["differences"])
-                name = f"{one['key']} ({one['version_id']})" if one["version_id"] else one["key"]
-                self._print(
-                    "failure", one, f"{','.join(one['differences']):<10} {name}: {one['reason']}"
-                )
-            self._show_progress(step["phase"])
+            for one, row in api.rows(step, "failures", step.failures):
+                self._kinds.update(one.differences)
+                name = f"{one.key} ({one.version_id})" if one.version_id else one.key
+                self._print("failure", row, f"{','.join(one.differences):<10} {name}: {one.reason}")
+            self._show_progress(step.phase)
 
     def summarize(self) -> int:
         """Return the exit code."""
@@ -221,11 +219,8 @@ class _Run:
         return 2 if self.error else int(bool(self._kinds))
 
     def _print(self, kind: str, fields: Mapping[str, Any], line: str) -> None:
-        if self._is_json:
-            row = {"type": kind, "bucket": self._bucket, "destination": self._destination, **fields}
-            echo_json(json.dumps(row, ensure_ascii=False))
-        else:
-            echo(line)
+        row = {"type": kind, "bucket": self._bucket, "destination": self._destination, **fields}
+        echo_row(row, line, is_json=self._is_json)
 
     def _show_progress(self, phase: str) -> None:
         if self._clear or time.monotonic() > self._logged_s + _LOG_EVERY_S:

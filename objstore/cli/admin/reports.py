@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import json
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.options import hidden_alias
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -39,20 +40,17 @@ def report() -> None:
 )
 @click.argument("bucket")
 async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
-    log = await client.api("GET", "access-log", query={"bucket": bucket})
-    inventories = await _inventories(client, bucket)
-    if is_json:
-        echo_json(json.dumps({"access_log": log, "inventories": inventories}, indent=2))
-    else:
-        target = f"s3://{log['target_bucket']}/{log['target_prefix']}"
-        echo(f"Access log: {target if log['enabled'] else 'disabled'}")
-        if log["error"]:
-            echo(f"  Failing since {log['failing_since']}: {log['error']}")
-        for inventory in inventories:
-            _show(inventory)
-        if not inventories:
-            echo("Inventory: not configured")
-    return int(any(one["error"] for one in (log, *inventories)))
+    log = await api.get(client, api.AccessLogStatus, "access-log", bucket=bucket)
+    found = await api.get(client, api.InventoryStatuses, "inventories", bucket=bucket)
+    target = f"s3://{log.target_bucket}/{log.target_prefix}"
+    lines = [f"Access log: {target if log.enabled else 'disabled'}"]
+    if log.error:
+        lines.append(f"  Failing since {log.failing_since}: {log.error}")
+    lines += [line for one in found.inventories for line in _lines(one)] or [
+        "Inventory: not configured"
+    ]
+    echo_response({"access_log": log, **api.raw(found)}, lines, is_json=is_json)
+    return int(bool(log.error) or any(one.error for one in found.inventories))
 
 
 @admin_command(
@@ -67,41 +65,32 @@ async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
 async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 
-    inventory = await client.api("POST", "inventories/run", {"bucket": bucket, "id": name})
+    inventory = await api.post(
+        client, api.InventoryStatus, "inventories/run", bucket=bucket, id=name
+    )
     if wait:
         await client.run_job("inventory", f"{bucket}/{name}")
     elif client.has_store_open:
         echo("The server is stopped, so the report starts with it. --wait runs it now.", err=True)
-    while wait and inventory["state"] == "running":
+    while wait and inventory.state == "running":
         await asyncio.sleep(_POLL_S)
-        deleted = inventory | {"state": "disabled", "error": "The configuration was deleted."}
-        inventory = {one["id"]: one for one in await _inventories(client, bucket)}.get(
-            name, deleted
-        )
-    if is_json:
-        echo_json(json.dumps(inventory, indent=2))
-    else:
-        _show(inventory)
-    return int(inventory["state"] in {"failing", "disabled"})
+        found = await api.get(client, api.InventoryStatuses, "inventories", bucket=bucket)
+        rows = {one.id: row for one, row in api.rows(found, "inventories", found.inventories)}
+        deleted = {"state": "disabled", "error": "The configuration was deleted."}
+        inventory = api.decode(api.InventoryStatus, rows.get(name, api.raw(inventory) | deleted))
+    echo_response(inventory, _lines(inventory), is_json=is_json)
+    return int(inventory.state in {"failing", "disabled"})
 
 
-async def _inventories(client: AdminClient, bucket: str) -> Any:
-    return (await client.api("GET", "inventories", query={"bucket": bucket}))["inventories"]
-
-
-def _show(inventory: dict[str, Any]) -> None:
-    state, last = inventory["state"], inventory["last"]
-    if inventory["next_run"]:
-        state += f", next run at {inventory['next_run']}"
-    elif inventory["rows"]:
-        state += f", {counted(inventory['rows'], 'row')} so far"
-    echo(f"Inventory {inventory['id']}: {state}")
-    if inventory["error"]:
-        echo(f"  {inventory['error']}")
-    if last is not None:
-        size = format_size(last["bytes"])
-        echo(f"  Last report: {counted(last['rows'], 'row')}, {size}, at {last['finished']}")
-        echo(f"  Manifest: s3://{last['manifest_bucket']}/{last['manifest_key']}")
+def _lines(inventory: api.InventoryStatus) -> Iterator[str]:
+    progress = f", {counted(inventory.rows, 'row')} so far" if inventory.rows else ""
+    detail = f", next run at {inventory.next_run}" if inventory.next_run else progress
+    yield f"Inventory {inventory.id}: {inventory.state}{detail}"
+    if inventory.error:
+        yield f"  {inventory.error}"
+    if last := inventory.last:
+        yield f"  Last report: {counted(last.rows, 'row')}, {format_size(last.bytes)}, at {last.finished}"
+        yield f"  Manifest: s3://{last.manifest_bucket}/{last.manifest_key}"
 
 
 report.add_command(hidden_alias(report.commands["start"], "run"))

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import restore_options, run_restore
+from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.options import duration, hidden_alias
-from objstore.cli.output import echo, echo_json, echo_response, format_size
+from objstore.cli.output import echo, echo_response, echo_row, format_size
 from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
 
@@ -22,20 +23,6 @@ if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
 __all__ = ["snapshot"]
-
-_VARIABLES: Final = {
-    "AWS_ACCESS_KEY_ID": "access_key_id",
-    "AWS_SECRET_ACCESS_KEY": "secret_access_key",
-    "AWS_SESSION_TOKEN": "session_token",
-    "AWS_ENDPOINT_URL": "endpoint",
-    "AWS_REGION": "region",
-}
-_PROCESS_FIELDS: Final = {
-    "AccessKeyId": "access_key_id",
-    "SecretAccessKey": "secret_access_key",
-    "SessionToken": "session_token",
-    "Expiration": "expires",
-}
 
 _bucket = click.argument("bucket")
 _snapshot = click.argument("name", metavar="SNAPSHOT")
@@ -62,9 +49,9 @@ def snapshot() -> None:
 @_bucket
 @click.argument("name", required=False, default="")
 async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
-    found = await client.api("POST", _path(bucket, "snapshots"), {"name": name})
-    title = f"{found['id']} ({name})" if name else found["id"]
-    line = f"Created snapshot {title} with {counted(found['objects'], 'object')}."
+    found = await api.post(client, api.BucketSnapshot, _path(bucket, "snapshots"), name=name)
+    title = f"{found.id} ({name})" if name else found.id
+    line = f"Created snapshot {title} with {counted(found.objects, 'object')}."
     echo_response(found, [line], is_json=is_json)
 
 
@@ -78,7 +65,7 @@ async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) 
 )
 @_bucket
 async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
-    found = await client.api("GET", _path(bucket, "snapshots"))
+    found = await api.get(client, api.BucketSnapshots, _path(bucket, "snapshots"))
     echo_response(found, _table(found), is_json=is_json)
 
 
@@ -99,21 +86,18 @@ async def diff(
 ) -> None:
     async def id_of(name: str) -> str:
         """A name could pass to another snapshot between two pages."""
-        return str((await client.api("GET", _path(bucket, "snapshots", name)))["id"])
+        return (await api.get(client, api.BucketSnapshot, _path(bucket, "snapshots", name))).id
 
     path = _path(bucket, "snapshots", await id_of(name), "diff")
     after: str | None = ""
     query = {"prefix": prefix} if other is None else {"prefix": prefix, "to": await id_of(other)}
     counts = Counter(added=0, changed=0, deleted=0)
     while after is not None:
-        page = await client.api("GET", path, query={**query, "after": after})
-        for one in page["changes"]:
-            counts[one["change"]] += 1
-            if is_json:
-                echo_json(json.dumps(one, ensure_ascii=False))
-            else:
-                echo(f"{one['change']:<8} {one['key']}")
-        after = page["next"]
+        page = await api.get(client, api.SnapshotDiff, path, **query, after=after)
+        for one, row in api.rows(page, "changes", page.changes):
+            counts[one.change] += 1
+            echo_row(row, f"{one.change:<8} {one.key}", is_json=is_json)
+        after = page.next
     echo(", ".join(f"{count:,} {change}" for change, count in counts.items()), err=True)
 
 
@@ -142,9 +126,17 @@ async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> i
 )
 @_bucket
 @_snapshot
-async def delete(client: AdminClient, bucket: str, name: str) -> None:
-    await client.api("DELETE", _path(bucket, "snapshots", name))
-    echo(f"Deleted snapshot {name}.")
+@yes_option
+async def delete(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+    path = _path(bucket, "snapshots", name)
+    if will_ask():
+        found = await api.get(client, api.BucketSnapshot, path)
+        lost = f"the objects that only it keeps (up to {format_size(found.retained_bytes)})"
+        confirm(
+            f"Snapshot {name} of {bucket}, taken at {found.created}, and {lost} will be lost for good."
+        )
+    await client.api("DELETE", path)
+    echo_response({"ok": True}, [f"Deleted snapshot {name}."], is_json=is_json)
 
 
 @admin_command(
@@ -178,17 +170,22 @@ async def credentials(
     client: AdminClient, bucket: str, name: str, duration: int, form: str, *, is_json: bool
 ) -> None:
     path = _path(bucket, "snapshots", name, "credentials")
-    found = await client.api("POST", path, {"duration_seconds": duration})
-    if is_json or form == "json":
-        echo_json(json.dumps(found, indent=2))
-    elif form == "credential-process":
-        fields = {field: found[key] for field, key in _PROCESS_FIELDS.items()}
-        echo_json(json.dumps({"Version": 1, **fields}, indent=2))
-    else:
-        for variable, key in _VARIABLES.items():
-            echo(f"export {variable}={shlex.quote(found[key])}")
+    found = await api.post(client, api.PinnedCredentials, path, duration_seconds=duration)
+    if form == "credential-process" and not is_json:
+        keys = {"AccessKeyId": found.access_key_id, "SecretAccessKey": found.secret_access_key}
+        session = {"SessionToken": found.session_token, "Expiration": found.expires}
+        echo_response({"Version": 1, **keys, **session}, (), is_json=True)
+        return
+    lines = (
+        f"export AWS_ACCESS_KEY_ID={shlex.quote(found.access_key_id)}",
+        f"export AWS_SECRET_ACCESS_KEY={shlex.quote(found.secret_access_key)}",
+        f"export AWS_SESSION_TOKEN={shlex.quote(found.session_token)}",
+        f"export AWS_ENDPOINT_URL={shlex.quote(found.endpoint)}",
+        f"export AWS_REGION={shlex.quote(found.region)}",
         # The comment is last, because `eval` without quotes joins the lines.
-        echo(f"# Snapshot {found['snapshot_id']} of {bucket}, read-only, until {found['expires']}")
+        f"# Snapshot {found.snapshot_id} of {bucket}, read-only, until {found.expires}",
+    )
+    echo_response(found, lines, is_json=is_json or form == "json")
 
 
 @snapshot.group(short_help="Take snapshots periodically, and delete the old ones.")
@@ -225,11 +222,18 @@ def schedule() -> None:
     metavar="N",
     help="Keep the newest N snapshots.",
 )
+@yes_option
 async def set_schedule(
     client: AdminClient, bucket: str, name: str, every: int, keep: int, *, is_json: bool
 ) -> None:
-    request = {"every_seconds": every, "keep": keep}
-    found = await client.api("PUT", _path(bucket, "snapshot-schedules", name), request)
+    if will_ask():
+        known = await api.get(client, api.SnapshotSchedules, _path(bucket, "snapshot-schedules"))
+        if any(one.name == name and one.keep > keep for one in known.schedules):
+            confirm(
+                f"All snapshots of the schedule {name} but the newest {keep} will be lost for good."
+            )
+    path = _path(bucket, "snapshot-schedules", name)
+    found = await api.put(client, api.SnapshotSchedule, path, every_seconds=every, keep=keep)
     echo_response(found, [_schedule_line(found)], is_json=is_json)
 
 
@@ -242,10 +246,10 @@ async def set_schedule(
 )
 @_bucket
 async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> int:
-    found = await client.api("GET", _path(bucket, "snapshot-schedules"))
-    lines = [*map(_schedule_line, found["schedules"])] or ["The bucket has no schedules."]
+    found = await api.get(client, api.SnapshotSchedules, _path(bucket, "snapshot-schedules"))
+    lines = [*map(_schedule_line, found.schedules)] or ["The bucket has no schedules."]
     echo_response(found, lines, is_json=is_json)
-    return int(any(one["state"] == "failing" for one in found["schedules"]))
+    return int(any(one.state == "failing" for one in found.schedules))
 
 
 @admin_command(
@@ -256,9 +260,10 @@ async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> 
 )
 @_bucket
 @click.argument("name")
-async def remove_schedule(client: AdminClient, bucket: str, name: str) -> None:
+async def remove_schedule(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
     await client.api("DELETE", _path(bucket, "snapshot-schedules", name))
-    echo(f"Removed the schedule {name}. Its snapshots stay until you delete them.")
+    line = f"Removed the schedule {name}. Its snapshots stay until you delete them."
+    echo_response({"ok": True}, [line], is_json=is_json)
 
 
 def _path(*parts: str) -> str:
@@ -267,26 +272,26 @@ def _path(*parts: str) -> str:
     return "/".join(quote(part, safe="") for part in ("buckets", *parts))
 
 
-def _table(found: Mapping[str, Any]) -> Iterator[str]:
+def _table(found: api.BucketSnapshots) -> Iterator[str]:
     row = "{:<19}  {:<24}  {:>11}  {:>10}  {:>10}  {}".format
-    if found["snapshots"]:
+    if found.snapshots:
         yield row("ID", "CREATED", "OBJECTS", "SIZE", "RETAINED", "NAME")
-    for one in found["snapshots"]:
-        size = "-" if one["bytes"] is None else format_size(one["bytes"])
-        sizes = f"{one['objects']:,}", size, format_size(one["retained_bytes"])
-        yield row(one["id"], one["created"], *sizes, one["name"]).rstrip()
-    count = counted(len(found["snapshots"]), "snapshot")
-    yield f"{count}, {format_size(found['retained_bytes'])} retained"
+    for one in found.snapshots:
+        size = "-" if one.bytes is None else format_size(one.bytes)
+        sizes = f"{one.objects:,}", size, format_size(one.retained_bytes)
+        yield row(one.id, one.created, *sizes, one.name).rstrip()
+    count = counted(len(found.snapshots), "snapshot")
+    yield f"{count}, {format_size(found.retained_bytes)} retained"
 
 
-def _schedule_line(one: Mapping[str, Any]) -> str:
+def _schedule_line(one: api.SnapshotSchedule) -> str:
     state = {
-        "active": f"next at {one['next_run']}",
-        "failing": f"failing: {one['error']}",
+        "active": f"next at {one.next_run}",
+        "failing": f"failing: {one.error}",
         "paused": "paused until `objstore-node job resume lifecycle`",
-    }[one["state"]]
-    every = format_duration(one["every_seconds"])
-    return f"{one['name']}: every {every}, keep {one['keep']}, {state}"
+    }[one.state]
+    every = format_duration(one.every_seconds)
+    return f"{one.name}: every {every}, keep {one.keep}, {state}"
 
 
 snapshot.add_command(hidden_alias(snapshot.commands["add"], "create"))

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_response
 from objstore.config.text import decode, plain
@@ -57,16 +60,17 @@ async def add(
     client: AdminClient,
     /,
     *,
-    address: str,
-    values: tuple[str, ...],
-    files: tuple[str, ...],
+    values: Sequence[str],
+    files: Sequence[str],
+    is_json: bool,
     **new: Any,
 ) -> None:
+    new["url"] = new.pop("address")
     options = dict(map(_pair, values)) | {name: _read(file) for name, file in map(_pair, files)}
-    added = await client.api("POST", "targets", new | {"url": address, "options": options})
-    echo(added["arn"])
-    if added["error"]:
-        echo(f"The target was added, but it is offline: {added['error']}", err=True)
+    added = await api.post(client, api.TargetStatus, "targets", **new, options=options)
+    echo_response(added, [added.arn], is_json=is_json)
+    if added.error:
+        echo(f"The target was added, but it is offline: {added.error}", err=True)
 
 
 @admin_command(
@@ -77,8 +81,9 @@ async def add(
     reads=True,
 )
 async def list_targets(client: AdminClient, *, is_json: bool) -> None:
-    targets = (await client.api("GET", "targets"))["targets"]
-    echo_response({"targets": targets}, map(_target_line, targets), is_json=is_json)
+    found = await api.get(client, api.Targets, "targets")
+    document = {"targets": api.raw(found)["targets"]}
+    echo_response(document, map(_target_line, found.targets), is_json=is_json)
 
 
 @admin_command(
@@ -89,12 +94,13 @@ async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     reads=True,
 )
 @click.argument("name")
-async def test(client: AdminClient, name: str) -> int:
-    result = await client.api("POST", f"targets/{quote(name, safe='')}/test", {})
-    echo(f"{name}: {result['error'] or 'OK'}", err=not result["is_ok"])
-    if warning := result.get("warning"):
-        echo(f"Warning: {warning}.", err=True)
-    return int(not result["is_ok"])
+async def test(client: AdminClient, name: str, *, is_json: bool) -> int:
+    result = await api.post(client, api.TargetTest, f"targets/{quote(name, safe='')}/test")
+    echo_response(result, (), is_json=is_json)
+    echo(f"{name}: {result.error or 'OK'}", err=is_json or not result.is_ok)
+    if result.warning:
+        echo(f"Warning: {result.warning}.", err=True)
+    return int(not result.is_ok)
 
 
 @admin_command(
@@ -107,7 +113,9 @@ async def test(client: AdminClient, name: str) -> int:
 @click.argument("name")
 @click.argument("bucket")
 @click.argument("key")
+@yes_option
 async def skip(client: AdminClient, name: str, bucket: str, key: str) -> None:
+    confirm(f"The target {name} will never receive the failing event for {bucket}/{key}.")
     await client.api("POST", f"targets/{quote(name, safe='')}/skip", {"bucket": bucket, "key": key})
 
 
@@ -122,9 +130,9 @@ async def remove(client: AdminClient, name: str) -> None:
     await client.api("DELETE", f"targets/{quote(name, safe='')}")
 
 
-def _target_line(one: dict[str, Any]) -> str:
-    status = f"OFFLINE: {one['error']}" if one["error"] else one["status"]
-    return f"{one['name']}  {one['kind']}  {one['arn']}  {one['url']}  {status}"
+def _target_line(one: api.TargetStatus) -> str:
+    status = f"OFFLINE: {one.error}" if one.error else one.status
+    return f"{one.name}  {one.kind}  {one.arn}  {one.url}  {status}"
 
 
 def _pair(text: str) -> tuple[str, str]:

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import change_lines
 from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import duration, hidden_alias
-from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
+from objstore.cli.output import echo, echo_response, restrict_output_file
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -99,12 +100,16 @@ async def create(  # noqa: PLR0913 - its options
     is_redirected = prints_keys and restrict_output_file()
     seconds = seconds or (round(credential_hours * 3600) if credential_hours else None)
     try:
-        status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
+        status = await api.put(
+            client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds
+        )
     except RequestError as error:
         if error.code != "NoSuchBucket":
             raise
         await client.bucket("PUT", bucket, body=_ONE_PARTITION)
-        status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
+        status = await api.put(
+            client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds
+        )
     template = _settings(status, only) if only else ""
     saved = None if output is None else SettingsFile(output, only or "", template)
     user = None if saved is None else await working_keys(client, *saved.keys())
@@ -113,29 +118,23 @@ async def create(  # noqa: PLR0913 - its options
     note = "Replace ACCESS_KEY and SECRET_KEY with the keys of a user who may use the bucket."
     if user is not None:
         note = f"The settings contain the keys of the user {user['name']}. Keep them private."
-        status["clients"] = {name: filled(text, user) for name, text in status["clients"].items()}
+        status.clients.update({name: filled(text, user) for name, text in status.clients.items()})
     if saved is not None:
-        saved.write(status["clients"][only])
+        saved.write(status.clients[only or ""])
         note += f" They are in {output}."
-    if is_json:
-        echo_json(json.dumps(status | {"user": user}, indent=2))
-        return
-    echo(f"The bucket {bucket} is a warehouse. {note}", err=only is not None)
-    if saved is None:
-        _print_settings(status, only)
+    if not is_json:
+        echo(f"The bucket {bucket} is a warehouse. {note}", err=only is not None)
+    document = api.raw(status) | {"clients": status.clients, "user": user}
+    echo_response(document, () if saved else _settings_lines(status, only), is_json=is_json)
 
 
 @admin_command(
     warehouse, "list", "List the warehouses.", "  objstore-node warehouse list", reads=True
 )
 async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
-    response = await client.api("GET", "warehouses")
-    if is_json:
-        echo_json(json.dumps(response, indent=2))
-        return
-    for name in response["buckets"]:
-        echo(name)
-    if not response["buckets"]:
+    found = await api.get(client, api.Warehouses, "warehouses")
+    echo_response(found, found.buckets, is_json=is_json)
+    if not (found.buckets or is_json):
         echo("No warehouses. `objstore-node warehouse add BUCKET` makes one.", err=True)
 
 
@@ -149,23 +148,11 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
 @click.argument("bucket")
 @_client_option
 async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json: bool) -> None:
-    status = await client.api("GET", _path(bucket))
-    if is_json:
-        echo_json(json.dumps(status, indent=2))
-        return
-    if only is not None:
+    status = await api.get(client, api.WarehouseStatus, _path(bucket))
+    if only and not is_json:
         echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse add` fills them in.", err=True)
-        _print_settings(status, only)
-        return
-    echo(f"Catalog: {status['uri']}")
-    echo(f"Vended credentials last {status['credential_seconds'] / 3600:g} h.")
-    for namespace in status["namespaces"]:
-        echo(f"{'.'.join(namespace['levels'])}: {', '.join(namespace['tables']) or '(no tables)'}")
-        if views := namespace.get("views"):
-            echo(f"  Views: {', '.join(views)}")
-    for location in status["unfinished_purges"]:
-        echo(f"Unfinished purge: {location}")
-    _print_settings(status, None)
+    lines = chain(() if only else _content_lines(status), _settings_lines(status, only))
+    echo_response(status, lines, is_json=is_json)
 
 
 @admin_command(
@@ -191,21 +178,21 @@ async def rollback(
     request |= {"namespace": "\x1f".join(levels), "name": name}
     reported: set[tuple[str, str]] = set()
     while True:
-        found = await client.api("POST", f"{_path(bucket)}/rollback", request)
-        if found["state"] != "running":
+        found = await api.post(client, api.TableRollback, f"{_path(bucket)}/rollback", **request)
+        if found.state != "running":
             break
-        request["id"] = found["id"]
-        for run in found["restores"]:
-            if (run["id"], "") not in reported:
-                echo(f"Restoring {run['prefix']} (restore {run['id']})", err=True)
-                await client.run_job("restore", run["id"])
-            if run["error"] and (run["id"], run["error"]) not in reported:
-                echo(run["error"], err=True)
-            reported |= {(run["id"], ""), (run["id"], run["error"])}
+        request["id"] = found.id
+        for run in found.restores:
+            if (run.id, "") not in reported:
+                echo(f"Restoring {run.prefix} (restore {run.id})", err=True)
+                await client.run_job("restore", run.id)
+            if run.error and (run.id, run.error) not in reported:
+                echo(run.error, err=True)
+            reported |= {(run.id, ""), (run.id, run.error)}
     echo_response(found, _rollback_lines(found, bucket, table), is_json=is_json)
-    if found["error"]:
-        echo(f"RollbackFailed: {found['error']}", err=True)
-    return int(found["state"] != "done")
+    if found.error:
+        echo(f"RollbackFailed: {found.error}", err=True)
+    return int(found.state != "done")
 
 
 @admin_command(
@@ -216,55 +203,65 @@ async def rollback(
     "  objstore-node warehouse remove lake",
 )
 @click.argument("bucket")
-async def disable(client: AdminClient, /, *, bucket: str) -> None:
-    if (await client.api("DELETE", _path(bucket)))["was_warehouse"]:
-        echo(f"The bucket {bucket} is no longer a warehouse. Its objects were kept.")
-    else:
-        echo(f"The bucket {bucket} is not a warehouse. Nothing was changed.")
+async def disable(client: AdminClient, /, *, bucket: str, is_json: bool) -> None:
+    found = api.decode(api.WarehouseRemoved, await client.api("DELETE", _path(bucket)))
+    line = f"The bucket {bucket} is not a warehouse. Nothing was changed."
+    if found.was_warehouse:
+        line = f"The bucket {bucket} is no longer a warehouse. Its objects were kept."
+    echo_response(found, [line], is_json=is_json)
 
 
 def _path(bucket: str) -> str:
     return f"warehouses/{quote(bucket, safe='')}"
 
 
-def _settings(status: Any, name: str) -> str:
-    if name not in status["clients"]:
+def _settings(status: api.WarehouseStatus, name: str) -> str:
+    if name not in status.clients:
         raise RequestError("NotImplemented", f"This server version has no settings for {name}.")
-    return str(status["clients"][name])
+    return status.clients[name]
 
 
-def _print_settings(status: Any, only: str | None) -> None:
-    for name in [only] if only else status["clients"]:
+def _settings_lines(status: api.WarehouseStatus, only: str | None) -> Iterator[str]:
+    for name in [only] if only else status.clients:
         if only is None:
-            echo("")
-            echo(f"# {_CLIENTS.get(name, name)}")
-        for line in _settings(status, name).splitlines():
-            echo(line)
+            yield from ("", f"# {_CLIENTS.get(name, name)}")
+        yield from _settings(status, name).splitlines()
 
 
-def _rollback_lines(found: Any, bucket: str, table: str) -> Iterator[str]:
-    for run in found["restores"]:
+def _content_lines(status: api.WarehouseStatus) -> Iterator[str]:
+    yield f"Catalog: {status.uri}"
+    yield f"Vended credentials last {status.credential_seconds / 3600:g} h."
+    for namespace in status.namespaces:
+        yield f"{'.'.join(namespace.levels)}: {', '.join(namespace.tables) or '(no tables)'}"
+        if namespace.views:
+            yield f"  Views: {', '.join(namespace.views)}"
+    for location in status.unfinished_purges:
+        yield f"Unfinished purge: {location}"
+
+
+def _rollback_lines(found: api.TableRollback, bucket: str, table: str) -> Iterator[str]:
+    for run in found.restores:
         yield from change_lines(run)
-        if run["error"]:
-            yield run["error"]
-    before, undo = found["previous_name"], found["undo_snapshot"]
-    before = before and ".".join(level.replace(".", r"\.") for level in before)
-    if found["state"] == "done":
+        if run.error:
+            yield run.error
+    before = ".".join(level.replace(".", r"\.") for level in found.previous_name or ())
+    undo = found.undo_snapshot
+    if found.state == "done":
         yield (
-            f"Before: {before} at {found['previous_metadata_location']}"
+            f"Before: {before} at {found.previous_metadata_location}"
             if before
             else "Before: dropped"
         )
-        yield f"After:  {table} at {found['metadata_location']}"
-    if found["dry_run"]:
+        yield f"After:  {table} at {found.metadata_location}"
+    if found.dry_run:
         yield "This dry run changed nothing."
     elif not undo:
         yield "Nothing was changed."
     else:
         yield f"No file was deleted. Snapshot {undo} keeps the bucket as it was before. Delete it to free its space."
-        if found["state"] == "done" and before:
+        if found.state == "done" and before:
             yield f"To undo the rollback: objstore-node warehouse rollback {bucket} {shlex.quote(before)} --snapshot {undo}"
-        elif found["state"] == "done":
+        elif found.state == "done":
             yield "To undo the rollback, drop the table again."
 
 

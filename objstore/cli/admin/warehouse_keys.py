@@ -9,13 +9,14 @@ from __future__ import annotations
 import base64
 import json
 import secrets
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo
 
 if TYPE_CHECKING:
+    from objstore.cli.admin import api
     from objstore.cli.admin.client import AdminClient
 
 __all__ = ["warehouse_user", "working_keys"]
@@ -45,12 +46,12 @@ async def working_keys(
 
 
 async def warehouse_user(
-    client: AdminClient, status: Any, *, is_required: bool
+    client: AdminClient, status: api.WarehouseStatus, *, is_required: bool
 ) -> dict[str, str] | None:
     """Return the keys of the warehouse's user. Unless they are required, an existing user gets no new key."""
-    name, arn = f"iceberg-{status['bucket']}"[:64], f"arn:aws:s3:::{status['bucket']}"
+    name, arn = f"iceberg-{status.bucket}"[:64], f"arn:aws:s3:::{status.bucket}"
     identity = await client("sts", "GetCallerIdentity")
-    if identity.findtext(".//Account") != status["owner_account"]:
+    if identity.findtext(".//Account") != status.owner_account:
         return _without_keys(
             "The bucket belongs to another account, so it gets no user.", is_required=False
         )
@@ -59,7 +60,7 @@ async def warehouse_user(
     except RequestError as error:
         if error.code != "EntityAlreadyExists":
             raise
-        return await _existing_user(client, name, status["bucket"], is_required=is_required)
+        return await _existing_user(client, name, status.bucket, is_required=is_required)
     statements = [
         {"Effect": "Allow", "Action": _BUCKET_ACTIONS, "Resource": arn},
         {"Effect": "Allow", "Action": _OBJECT_ACTIONS, "Resource": f"{arn}/*"},

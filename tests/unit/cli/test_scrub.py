@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from random import Random
 
+from objstore.cli.admin import api
 from objstore.cli.scrub import _name, _status_lines
 from objstore.testing import S3Server
 from tests.kit.machines.corruptions import shard_files
@@ -43,9 +44,10 @@ def test_an_operator_finds_and_lists_a_lost_object(command, tmp_path, monkeypatc
 def test_progress_and_entries_are_described() -> None:
     current = {"bucket": "", "started": "T", "ended": None, "percent": 12.5, "skipped": ["why"]}
     current |= {"objects": 1000, "objects_total": 8000, "bytes": 1024, "bytes_total": 8192}
-    current |= {"found": 2, "repaired": 2, "unrecoverable": 0}
+    current |= {"found": 2, "repaired": 2, "unrecoverable": 0, "number": 1, "result": "running"}
     status = {"state": "running", "current": current, "interval_s": 0, "unrecoverable": 0}
-    assert list(_status_lines(status | dict.fromkeys(("last", "last_complete", "next")))) == [
+    status |= {"rate_bytes": 1} | dict.fromkeys(("last", "last_complete", "next"))
+    assert list(_status_lines(api.decode(api.ScrubStatus, status))) == [
         "The scrub is running.",
         "Current pass: the whole store, started T",
         "  12.5% done: 1,000 of 8,000 objects, 1.0 KiB of 8.0 KiB",
@@ -56,7 +58,8 @@ def test_progress_and_entries_are_described() -> None:
     ]
     fields = ("bucket", "key", "version_id", "upload_id")
     entries = (("b", "k", "v", "u"), ("b", "k", "", "u"), ("b", "", "", ""))
-    assert [_name(dict(zip(fields, entry, strict=True))) for entry in entries] == [
+    named = [dict(zip(fields, entry, strict=True), cause="", found="T") for entry in entries]
+    assert [_name(api.decode(api.UnrecoverableObject, one)) for one in named] == [
         "b/k (version v)",
         "b/k (upload u)",
         "catalog of b",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from objstore.cli.admin.tolerance import _plan_lines
@@ -120,7 +119,7 @@ def test_the_choice_says_when_it_ends_the_rollback(play):
     async def scenario(control):
         async def warns(tolerance, *, is_dry_run):
             plan = await handler(control).choose(tolerance, is_dry_run=is_dry_run)
-            lines = _plan_lines(msgspec.to_builtins(plan), is_dry_run=is_dry_run)
+            lines = _plan_lines(plan, is_dry_run=is_dry_run)
             return "cannot roll back" in "".join(lines)
 
         assert not await warns(1, is_dry_run=True)

@@ -8,6 +8,7 @@ from urllib.request import urlopen
 
 import anyio
 
+from objstore.cli.admin import api
 from objstore.cli.admin.api_commands import _placement_lines, _status_lines
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
@@ -40,16 +41,22 @@ def test_a_terminal_shows_what_the_console_shows(command, http_server) -> None:
 
 def test_status_and_placement_count_drives_and_name_the_redundancy() -> None:
     drive = {"directory": "/a", "is_up": True, "free_bytes": 1024, "size_bytes": 2048, "cause": ""}
+    drive |= {"slot": "s", "reserve_bytes": 0, "errors": 0}
     offline = drive | {"directory": "/b", "is_up": False, "cause": "read-only"}
     cluster = {"state": "ready", "scheme": "1+1", "drives": [drive, offline], "problems": {}}
-    assert list(_status_lines(cluster, [{"name": "gc", "is_running": True, "left": 3}])) == [
+    ring = {"version": 1, "partitions": 1, "width": 2, "homes": [], "slots": []}
+    cluster |= {"cluster_id": "c", "node_id": "n", "durable_shards_min": 1, "ring": ring}
+    job = {"name": "gc", "is_running": True, "left": 3, "done": None, "ended": None}
+    activity = api.decode(api.Activity, {"jobs": [], "other_jobs": [job]})
+    assert list(_status_lines(api.decode(api.Cluster, cluster), activity)) == [
         "ready, 1 of 2 drives online, objects stored as 2 copies",
         "  /a  1.0 KiB of 2.0 KiB free",
         "  /b  OFFLINE: read-only",
         "Job gc is running, 3 remaining",
     ]
     found = {"size": 1, "hash": "f", "partition": 7, "is_inline": False, "scheme": "4+2"}
-    lines = list(_placement_lines(found | {"blocks_count": 1, "blocks": []}, {}))
+    found |= {"blocks_count": 1, "blocks": []}
+    lines = list(_placement_lines(api.decode(api.Explanation, found), {}))
     assert lines[1:] == ["1 block, stored as 4+2 erasure coding", "... and 1 more block"]
 
 

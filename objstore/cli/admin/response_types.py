@@ -1,0 +1,56 @@
+"""The server's structs for the responses that commands read. Use them through `api`, which loads this module lazily.
+
+A field that is added to a released response needs a default, because commands also work with older servers.
+"""
+# mypy: implicit-reexport
+# ruff: noqa: F401 - the imports are this module's content
+
+from __future__ import annotations
+
+import msgspec
+
+from objstore.admin.activity import Activity, OtherJob
+from objstore.admin.bucket_replication import DestinationStatus, ReplicationReport
+from objstore.admin.capacity import Capacity
+from objstore.admin.changes import Changes
+from objstore.admin.clock import ClockStatus
+from objstore.admin.explain import Explanation
+from objstore.admin.ldap import LdapPolicyChanged, LdapPolicyList, LdapTestResult
+from objstore.admin.lifecycle import LifecyclePreview
+from objstore.admin.master_keys import MasterKey, MasterKeys
+from objstore.admin.reports import AccessLogStatus, InventoryStatus, InventoryStatuses
+from objstore.admin.restores import Restore, RestoreWindowStatus
+from objstore.admin.scrub import ScrubPass, ScrubStatus, UnrecoverableObject, UnrecoverablePage
+from objstore.admin.shares import Shares, ShownShare
+from objstore.admin.snapshot_schedules import SnapshotSchedule, SnapshotSchedules
+from objstore.admin.snapshots import (
+    BucketSnapshot,
+    BucketSnapshots,
+    PinnedCredentials,
+    SnapshotDiff,
+)
+from objstore.admin.store import Cluster
+from objstore.admin.targets import Targets, TargetStatus, TargetTest
+from objstore.bucket_replication.verify import VerificationStep
+from objstore.console.object_search import Found
+from objstore.iceberg.admin import WarehouseRemoved, Warehouses, WarehouseStatus
+from objstore.iceberg.rollback import TableRollback
+from objstore.membership.fault_tolerance import TolerancePlan
+from objstore.model.fault_tolerance import FaultTolerance
+from objstore.service.pitr.records import Phase
+from objstore.service.policy_warnings import PolicyWarnings
+
+
+class AnyRestore(Restore, frozen=True, kw_only=True):
+    """A restore of any release. These fields came later, and the OpenAPI document of 0.2.0 requires them."""
+
+    snapshot: str | None = None
+    undo_snapshot: str | None = None
+    allow_data_loss: bool = False
+    phase: Phase = Phase.COPY
+
+
+class AnyRestores(msgspec.Struct, frozen=True):
+    """The restores of a bucket, from any release."""
+
+    restores: list[AnyRestore]
