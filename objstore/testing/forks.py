@@ -27,8 +27,8 @@ from time import sleep
 from typing import Final, Protocol
 
 from objstore.testing.aws_sessions import read_ahead
+from objstore.testing.process.fork_server import WIRE_INTEGER, is_same_user
 from objstore.testing.program import command_line, inherited_environment
-from objstore.testing.rehearsal.mould import NUMBER, is_of_this_user
 from objstore.testing.server_link import CLOSED_IN_CHILDREN
 
 __all__ = ["ForkedProcess", "ServerProcess", "fork_from", "forked", "warm_up"]
@@ -90,11 +90,11 @@ class ForkedProcess:
         if self.returncode is None:
             self._connection.settimeout(timeout_s)
             try:
-                told = self._connection.recv(NUMBER.size)
+                told = self._connection.recv(WIRE_INTEGER.size)
             except (BlockingIOError, TimeoutError):
                 return None
             # If the fork server died, the server exits as soon as its control socket is closed.
-            self.returncode = NUMBER.unpack(told)[0] if told else -signal.SIGKILL
+            self.returncode = WIRE_INTEGER.unpack(told)[0] if told else -signal.SIGKILL
             _keep(self._name, self._connection)
         return self.returncode
 
@@ -224,13 +224,13 @@ def _start(launch: list[str], environment: Mapping[str, str], listener: int) -> 
 
 def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:
     """Send an order and return the process ID. Raises `OSError` if the process ends instead."""
-    if not is_of_this_user(connection):
+    if not is_same_user(connection):
         raise PermissionError
     connection.settimeout(_START_S)
     sent = socket.send_fds(connection, [message], files)
     connection.sendall(message[sent:])
     read_ahead()  # the other process may still be importing
-    told = connection.recv(NUMBER.size, socket.MSG_WAITALL)
+    told = connection.recv(WIRE_INTEGER.size, socket.MSG_WAITALL)
     if not told:
         raise ConnectionResetError
-    return int(NUMBER.unpack(told)[0])
+    return int(WIRE_INTEGER.unpack(told)[0])

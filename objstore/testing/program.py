@@ -9,7 +9,7 @@ from typing import Final
 
 __all__ = ["command_line", "inherited_environment"]
 
-_LAUNCH: Final = Path(__file__).with_name("rehearsal") / "launch.py"
+_LAUNCH: Final = Path(__file__).with_name("process") / "launch.py"
 _NOT_FOR_SERVERS: Final = (
     "OBJSTORE_",
     "COVERAGE_PROCESS_",

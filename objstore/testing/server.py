@@ -234,7 +234,7 @@ class S3Server(Arrangements):
     def reset(self) -> None:
         """See `Arrangements`."""
         if self._seed is None:
-            if self.ask("has_people"):
+            if self.ask("has_identities"):
                 super().reset()
                 return
             with OwnClient(self) as client:

@@ -17,8 +17,8 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.model.instant import MS_PER_DAY
 from objstore.server.node import open_node
 from objstore.service import access_log
+from objstore.testing.process.due_actions import run_due_actions
 from objstore.testing.raw_client import RawCall
-from objstore.testing.rehearsal.due_actions import run_due_actions
 from tests.http.conftest import HOST, Clock, Web, settings_for
 from tests.kit.clients.actor import S3, Actor, allow, policy
 from tests.kit.clients.minio_admin import SECRET, Admin, cheap_key

@@ -8,7 +8,7 @@ import random
 import re
 
 from objstore.model.instant import MS_PER_DAY
-from objstore.testing.rehearsal.due_actions import run_due_actions
+from objstore.testing.process.due_actions import run_due_actions
 
 ENCRYPTED = (("x-amz-server-side-encryption", "AES256"),)
 

@@ -33,7 +33,7 @@ ALLOWED = {
     "a thread that passes each error to a caller": ["metadata/replicas/read_thread", "threads"],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
-    "the link to a test's process": ["testing/events", "testing/rehearsal/owner"],
+    "the link to a test's process": ["testing/events", "testing/process/owner_link"],
 }
 
 

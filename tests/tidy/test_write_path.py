@@ -48,7 +48,7 @@ SERVER_USES = {
     ("objstore/service/spread_deletion.py", "Command"),
 }
 SERVER_WRITERS = {
-    "objstore/testing/rehearsal/rollback.py",
+    "objstore/testing/process/rollback.py",
     "objstore/service/delivery.py",
     "objstore/service/pitr/writer.py",
     "objstore/iceberg/files.py",

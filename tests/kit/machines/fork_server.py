@@ -31,8 +31,8 @@ from typing import Any, Final
 
 import objstore
 from objstore.testing.forks import ForkedProcess, fork_from
+from objstore.testing.process.fork_server import ForkServer
 from objstore.testing.program import inherited_environment
-from objstore.testing.rehearsal.mould import Mould
 from tests.kit.machines.tuning import TUNED, tune
 from tests.kit.waiting import TIMEOUT_S
 
@@ -146,11 +146,11 @@ def _main() -> None:
     gc.disable()
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     import_product()
-    importlib.import_module("objstore.testing.rehearsal.command").import_rest()
+    importlib.import_module("objstore.testing.process.command").import_rest()
     gc.freeze()  # Otherwise each fork would scan, and thereby copy, all objects of the imports.
     gc.enable()
     os.chdir("/")  # A drive that a test has mounted must not stay busy.
-    options, *words = Mould(socket.socket(fileno=os.dup(0))).await_order()
+    options, *words = ForkServer(socket.socket(fileno=os.dup(0))).wait_for_launch()
     _prepare_fork(**json.loads(options))
     sys.argv = ["objstore-node", *words]
     try:

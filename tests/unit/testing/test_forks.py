@@ -62,7 +62,7 @@ def test_workers_do_not_meet(run_of_workers, tmp_path, monkeypatch):
 def test_a_forked_server_is_a_process_as_any_other(run_of_workers):
     """Tests stop, kill and restart it, and read why it did not start."""
     with S3Server(syncs=False) as server:
-        mould = os.pidfd_open(parent_of(server.pid))
+        fork_server = os.pidfd_open(parent_of(server.pid))
         server.kill()
         assert server.has_ended
         server.start()
@@ -70,10 +70,10 @@ def test_a_forked_server_is_a_process_as_any_other(run_of_workers):
         assert server.stop() == 0
         with pytest.raises(ServerFailed, match=r"exited with code 2(.|\n)*--nonsense"):
             S3Server(syncs=False, arguments=["--nonsense"]).start()
-    assert not select.select([mould], [], [], 0)[0]
+    assert not select.select([fork_server], [], [], 0)[0]
     forks._disconnect()
-    assert select.select([mould], [], [], DEADLINE_S)[0], "it outlives the run"
-    os.close(mould)
+    assert select.select([fork_server], [], [], DEADLINE_S)[0], "it outlives the run"
+    os.close(fork_server)
 
 
 def test_a_plugin_may_forbid_what_is_quick(run_of_workers, monkeypatch):

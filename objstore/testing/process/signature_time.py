@@ -13,7 +13,7 @@ from typing import Any
 from objstore.api.form import FormUpload
 from objstore.model.instant import Instant
 from objstore.s3.signature import Authenticator
-from objstore.testing.rehearsal.stage_clock import StageClock
+from objstore.testing.process.controlled_clock import ControlledClock
 
 __all__ = ["ignore_advances_in_signatures"]
 
@@ -24,14 +24,14 @@ _CHECKS = (
 )
 
 
-def ignore_advances_in_signatures(clock: StageClock) -> None:
+def ignore_advances_in_signatures(clock: ControlledClock) -> None:
     """Subtract the clock's advance from the `now` of every signature check in this process."""
     for owner, name in _CHECKS:
         method = getattr(owner, name)
         setattr(owner, name, _without_advance(getattr(method, "__wrapped__", method), clock))
 
 
-def _without_advance(method: Callable[..., Any], clock: StageClock) -> Callable[..., Any]:
+def _without_advance(method: Callable[..., Any], clock: ControlledClock) -> Callable[..., Any]:
     @wraps(method)
     def check(*arguments: Any, now: Instant, **options: Any) -> Any:
         return method(*arguments, now=Instant(now - clock.advanced_ms), **options)

@@ -1,8 +1,8 @@
 """The launcher of a test server. Run by its path, as `python -P launch.py SHELL_PATH [MODES SCRATCH DIR...]`.
 
-With SHELL_PATH alone, it runs as a fork server (`objstore.testing.rehearsal.mould`).
+With SHELL_PATH alone, it runs as a fork server (`fork_server`).
 
-Standard input is a socket to the owner process (`objstore.testing.rehearsal.owner`). It is watched before any slow import, so an
+Standard input is a socket to the owner process (`owner_link`). It is watched before any slow import, so an
 owner that is killed just after the launch leaves nothing behind.
 
 The developer's files must not shadow the server's modules. So the shell's PYTHONPATH is searched last, and the test directory not
@@ -23,42 +23,42 @@ __all__ = ["main"]
 
 
 def main() -> None:
-    """Serve until told to end, or until the owner is gone."""
+    """Serve until a signal stops the server or the owner exits."""
     _, shell_path, *command = sys.argv
     sys.path.sort(key=lambda entry: entry in shell_path.split(os.pathsep))
-    # The thread that started this may have blocked some.
+    # The owner's thread may have blocked some signals, and this process inherits its mask.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    _hurry()
-    _take_own_package()
-    from objstore.testing.rehearsal.owner import Owner  # noqa: PLC0415 - known only now
+    _speed_up_imports()
+    _import_own_package()
+    from objstore.testing.process.owner_link import OwnerLink  # noqa: PLC0415 - needs the package that was just imported
 
-    owner = Owner.at_standard_input(Path(command[1])) if command else None
-    from objstore.testing.rehearsal.command import import_rest, run  # noqa: PLC0415 - takes its time
+    owner = OwnerLink.from_standard_input(Path(command[1])) if command else None
+    from objstore.testing.process.command import import_rest, run  # noqa: PLC0415 - slow, so the owner is watched first
 
     if owner is None:
-        from objstore.testing.rehearsal.mould import Mould  # noqa: PLC0415 - if at all
+        from objstore.testing.process.fork_server import ForkServer  # noqa: PLC0415 - rarely needed
 
         gc.freeze()  # forks share what is never touched
         os.chdir("/")  # a drive that a test has mounted must not stay busy
-        command = Mould(socket.socket(fileno=os.dup(0)), import_rest).await_order()
-        owner = Owner.at_standard_input(Path(command[1]))
+        command = ForkServer(socket.socket(fileno=os.dup(0)), import_rest).wait_for_launch()
+        owner = OwnerLink.from_standard_input(Path(command[1]))
     modes, _, *words = command
     if "unsynced" in modes.split(","):
-        from objstore.testing.rehearsal.unsynced import stop_syncing  # noqa: PLC0415 - if at all
+        from objstore.testing.process.unsynced import stop_syncing  # noqa: PLC0415 - rarely needed
 
         stop_syncing()
     sys.argv = ["objstore-node", *words]
     run(owner, is_lenient="lenient" in modes.split(","))
 
 
-def _hurry() -> None:
-    """Spare imports a fifth of their time, which is most of a start's."""
+def _speed_up_imports() -> None:
+    """Cut the import time, which is most of the startup time, by 20%."""
     gc.disable()  # until the server is ready: imports leave nothing to collect
     sys.modules["rich"] = None  # type: ignore[assignment]  # structlog loads it wherever it is installed, and we do not use it
 
 
-def _take_own_package() -> None:
-    """Import objstore from where this file is: the owner may have found it where nobody else looks."""
+def _import_own_package() -> None:
+    """Import the objstore package that contains this file. The owner may have found it outside this process's `sys.path`."""
     if "objstore" in sys.modules:
         return
     folder = Path(__file__).resolve().parents[2]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.testing.rehearsal.owner import Owner
+from objstore.testing.process.owner_link import OwnerLink
 from objstore.testing.server_link import ServerLink
 
 DEADLINE_S = 300
@@ -11,9 +11,9 @@ DEADLINE_S = 300
 def test_owner_who_is_gone_is_noticed_whatever_he_said_before(tmp_path):
     """The kernel closes the socket of every process, also of one that had no time to say anything."""
     link, heard = ServerLink(), []
-    owner = Owner(link.theirs.dup(), tmp_path, gone=lambda: heard.append("gone"))
-    owner.asks = heard.append
-    owner.tell(ready=True)
+    owner = OwnerLink(link.theirs.dup(), tmp_path, on_exit=lambda: heard.append("gone"))
+    owner.on_request = heard.append
+    owner.send(ready=True)
     assert link.receive(DEADLINE_S) == {"ready": True}
     link._socket.sendall(b'{"ask": "something"}\n{"ask": "unfin')
     link.close()

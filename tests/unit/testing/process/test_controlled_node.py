@@ -12,18 +12,18 @@ from objstore.config.settings import build_settings
 from objstore.model.instant import MS_PER_DAY
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
-from objstore.testing.rehearsal import signature_time
-from objstore.testing.rehearsal.door import Door
-from objstore.testing.rehearsal.stage import open_stage
-from objstore.testing.rehearsal.stage_clock import StageClock
+from objstore.testing.process import signature_time
+from objstore.testing.process.control import ControlHandler
+from objstore.testing.process.controlled_clock import ControlledClock
+from objstore.testing.process.controlled_node import open_controlled_node
 from tests.http.conftest import Web
 from tests.http.test_lifecycle_execution import set_rule
 
 
 def opening(directory):
     settings = build_settings({"dirs": (directory / "data",), "dev": True})
-    clock = StageClock(SystemClock())
-    return open_stage(settings, Readiness(), clock=clock, scratch=directory), clock
+    clock = ControlledClock(SystemClock())
+    return open_controlled_node(settings, Readiness(), clock=clock, scratch=directory), clock
 
 
 def test_a_node_that_cannot_open_refuses_the_start(tmp_path):
@@ -51,8 +51,8 @@ def test_a_start_that_is_given_up_is_undone(tmp_path):
         asyncio.run(story())
 
     async def next_one():
-        async with opening(tmp_path)[0] as stage:
-            return stage.readiness.problems()
+        async with opening(tmp_path)[0] as node:
+            return node.readiness.problems()
 
     assert asyncio.run(next_one()) == {}
 
@@ -61,23 +61,23 @@ def test_the_owner_gets_an_answer_to_each_question(tmp_path):
     """He waits for it, also where the question was wrong; nothing is left of what he takes back."""
     told = []
 
-    class Owner:
-        def tell(self, **news):
-            told.append(news)
+    class OwnerLink:
+        def send(self, **message):
+            told.append(message)
 
     async def story():
         context, clock = opening(tmp_path)
-        async with context as stage:
-            door = Door(Owner(), stage, clock)
-            await door.answer({"ask": "arrange", "operation": "PutObject", "error": "SlowDown"})
-            await door.answer({"ask": "time", "at": 5, "follows": False})
-            assert (clock.now(), bool(stage.app.interventions)) == (5, True)
-            await door.answer({"ask": "calm"})
-            assert (clock.now() == 5, bool(stage.app.interventions)) == (False, False)
-            await door.answer({"ask": "arrange", "operation": "Put"})
-            await door.answer({"ask": "snapshot", "colour": "red"})
+        async with context as node:
+            handler = ControlHandler(OwnerLink(), node, clock)
+            await handler.handle({"ask": "arrange", "operation": "PutObject", "error": "SlowDown"})
+            await handler.handle({"ask": "time", "at": 5, "follows": False})
+            assert (clock.now(), bool(node.app.faults)) == (5, True)
+            await handler.handle({"ask": "calm"})
+            assert (clock.now() == 5, bool(node.app.faults)) == (False, False)
+            await handler.handle({"ask": "arrange", "operation": "Put"})
+            await handler.handle({"ask": "snapshot", "colour": "red"})
             await asyncio.gather(
-                door.answer({"ask": "reset"}), door.answer({"ask": "restore", "number": 7})
+                handler.handle({"ask": "reset"}), handler.handle({"ask": "restore", "number": 7})
             )
 
     asyncio.run(story())
@@ -92,17 +92,21 @@ def test_an_advance_runs_the_rules_and_keeps_signatures_valid(tmp_path, monkeypa
 
     async def story():
         context, clock = opening(tmp_path)
-        async with context as stage:
-            door = Door(SimpleNamespace(tell=lambda **news: responses.append(news)), stage, clock)
-            keys = stage.root_keys
+        async with context as node:
+            handler = ControlHandler(
+                SimpleNamespace(send=lambda **message: responses.append(message)), node, clock
+            )
+            keys = node.root_keys
             web = Web(
-                stage, SimpleNamespace(at=clock.now()), keys.access_key, keys.secret_key.reveal()
+                node, SimpleNamespace(at=clock.now()), keys.access_key, keys.secret_key.reveal()
             )
             await web.ask("PUT", "/box")
             await web.ask("PUT", "/box/k")
             await set_rule(web, "<Expiration><Days>1</Days></Expiration>")
-            await door.answer({"ask": "prepare_advance", "start_ms": 0, "total_ms": 2 * MS_PER_DAY})
-            await door.answer({"ask": "advance", "total_ms": 2 * MS_PER_DAY})
+            await handler.handle(
+                {"ask": "prepare_advance", "start_ms": 0, "total_ms": 2 * MS_PER_DAY}
+            )
+            await handler.handle({"ask": "advance", "total_ms": 2 * MS_PER_DAY})
             assert (await web.ask("GET", "/box/k")).code == "NoSuchKey"
 
     asyncio.run(story())

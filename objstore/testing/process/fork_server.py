@@ -17,9 +17,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-__all__ = ["NUMBER", "Mould", "is_of_this_user"]
+__all__ = ["WIRE_INTEGER", "ForkServer", "is_same_user"]
 
-NUMBER: Final = struct.Struct("!i")
+WIRE_INTEGER: Final = struct.Struct("!i")
 """The wire format of a process ID and of an exit code."""
 _READ_BYTES: Final = 65_536
 _FILES_COUNT: Final = 2
@@ -27,12 +27,12 @@ _MANY_FORKS: Final = 10
 _RETRY_TIMEOUT_S: Final = 10.0
 """Time limit for the rest of a launch request after its first byte. Other owners wait meanwhile."""
 _PEER: Final = struct.Struct("3i")
-"""Process, user and group at the other end of a socket."""
+"""The process, user and group IDs of a socket's peer."""
 
-Order = dict[str, Any]
+LaunchRequest = dict[str, Any]
 
 
-class Mould:
+class ForkServer:
     """The fork server: forks one server for each launch request."""
 
     def __init__(
@@ -42,73 +42,75 @@ class Mould:
         self._import_rest = import_rest
         self._forks_count = 0
         self._owners_count = 0
-        self._open = selectors.PollSelector()  # one that forks do not share
+        self._selector = selectors.PollSelector()  # one that forks do not share
         self._watch(listener, partial(self._accept, listener))
 
-    def await_order(self) -> list[str]:
+    def wait_for_launch(self) -> list[str]:
         """Return the command line in each fork. The fork server never returns: it exits with its last owner."""
         while True:
-            for key, _ in self._open.select():
-                order: Order | None = key.data()
-                if order is not None:
-                    return _become(order)
+            for key, _ in self._selector.select():
+                request: LaunchRequest | None = key.data()
+                if request is not None:
+                    return _adopt(request)
             if not self._owners_count:
                 raise SystemExit
 
-    def _watch(self, connection: socket.socket, when_readable: Callable[[], Order | None]) -> None:
-        self._open.register(connection, selectors.EVENT_READ, when_readable)
+    def _watch(
+        self, connection: socket.socket, when_readable: Callable[[], LaunchRequest | None]
+    ) -> None:
+        self._selector.register(connection, selectors.EVENT_READ, when_readable)
 
     def _accept(self, listener: socket.socket) -> None:
         owner, _ = listener.accept()
         self._owners_count += 1
-        self._watch(owner, partial(self._obey, owner))
+        self._watch(owner, partial(self._launch, owner))
 
-    def _obey(self, owner: socket.socket) -> Order | None:
+    def _launch(self, owner: socket.socket) -> LaunchRequest | None:
         """Fork for an owner. Return the request in the fork, and None in the fork server."""
-        order = _received(owner) if is_of_this_user(owner) else None
-        if order is None:
-            self._leave(owner)
+        request = _receive_request(owner) if is_same_user(owner) else None
+        if request is None:
+            self._disconnect(owner)
             return None
-        self._open.modify(owner, selectors.EVENT_READ, partial(self._leave, owner))
+        self._selector.modify(owner, selectors.EVENT_READ, partial(self._disconnect, owner))
         self._forks_count += 1
         if self._forks_count == _MANY_FORKS:
             self._import_rest()
-        life, held = socket.socketpair()
+        exit_watch, exit_signal = socket.socketpair()
         pid = os.fork()
         if pid == 0:
             os.setsid()  # before the owner has the ID, so that it can kill the whole process group
-            _tell(owner, os.getpid())
-            held.detach()  # open until the process ends
-            for key in (*self._open.get_map().values(),):
+            _send_integer(owner, os.getpid())
+            exit_signal.detach()  # open until the process ends
+            for key in (*self._selector.get_map().values(),):
                 key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
-            life.close()
-            return order
-        held.close()
-        for file in order["files"]:
+            exit_watch.close()
+            return request
+        exit_signal.close()
+        for file in request["files"]:
             os.close(file)
-        self._watch(life, partial(self._bury, pid, life, owner))
+        self._watch(exit_watch, partial(self._reap, pid, exit_watch, owner))
         return None
 
-    def _leave(self, owner: socket.socket) -> None:
-        self._open.unregister(owner)
+    def _disconnect(self, owner: socket.socket) -> None:
+        self._selector.unregister(owner)
         owner.close()
         self._owners_count -= 1
 
-    def _bury(self, pid: int, life: socket.socket, owner: socket.socket) -> None:
-        self._open.unregister(life)
-        life.close()
+    def _reap(self, pid: int, exit_watch: socket.socket, owner: socket.socket) -> None:
+        self._selector.unregister(exit_watch)
+        exit_watch.close()
         _, status = os.waitpid(pid, 0)
-        _tell(owner, os.waitstatus_to_exitcode(status))
+        _send_integer(owner, os.waitstatus_to_exitcode(status))
 
 
-def is_of_this_user(connection: socket.socket) -> bool:
+def is_same_user(connection: socket.socket) -> bool:
     """Return whether the peer runs as this user. Any local user can connect to an abstract socket."""
     peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
     _, user, _ = _PEER.unpack(peer)
     return bool(user == os.getuid())
 
 
-def _received(owner: socket.socket) -> Order | None:
+def _receive_request(owner: socket.socket) -> LaunchRequest | None:
     """Return an owner's launch request, or None if it is incomplete."""
     owner.settimeout(_RETRY_TIMEOUT_S)
     files: list[int] = []
@@ -124,20 +126,20 @@ def _received(owner: socket.socket) -> Order | None:
     return None
 
 
-def _tell(owner: socket.socket, number: int) -> None:
+def _send_integer(owner: socket.socket, number: int) -> None:
     with suppress(OSError):  # the owner has exited
-        owner.sendall(NUMBER.pack(number))
+        owner.sendall(WIRE_INTEGER.pack(number))
 
 
-def _become(order: Order) -> list[str]:
+def _adopt(request: LaunchRequest) -> list[str]:
     """Adopt the working directory, environment and files of a launch request, and return its command line."""
-    os.chdir(order["folder"])
+    os.chdir(request["folder"])
     os.environ.clear()
-    os.environ.update(order["environment"])
-    link, log = order["files"]
+    os.environ.update(request["environment"])
+    link, log = request["files"]
     for file, number in ((link, 0), (log, 1), (log, 2)):
         os.dup2(file, number)
     os.close(link)
     os.close(log)
-    command: list[str] = order["command"]
+    command: list[str] = request["command"]
     return command

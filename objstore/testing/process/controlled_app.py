@@ -22,36 +22,36 @@ from objstore.s3.target import parse_target
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
 from objstore.testing.endpoint import OWN_HEADER
-from objstore.testing.rehearsal.interventions import Interventions, Named, error_named
-from objstore.testing.rehearsal.rollback import FastRollback
-from objstore.testing.rehearsal.stage_clock import StageClock
+from objstore.testing.process.controlled_clock import ControlledClock
+from objstore.testing.process.faults import FaultRules, RequestInfo, error_named
+from objstore.testing.process.rollback import FastRollback
 
-__all__ = ["Seen", "StageApp", "StageConsole"]
+__all__ = ["ControlledApp", "ControlledConsole", "RecordedRequest"]
 
 _OWN: Final = OWN_HEADER.encode()
 _GENERATED_TOKEN: Final = re.compile(
     rb"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f-]{17}", re.IGNORECASE
 )
 """A random UUID, which SDKs send as the client token of RenameObject and never use again."""
-_SEEN_MAX: Final = 10_000
+_RECORDED_MAX: Final = 10_000
 _FLUSH_S: Final = 0.05
-"""For bytes to leave before a connection is cut."""
+"""The time for sent bytes to leave before the connection is dropped."""
 
 
-class Seen(NamedTuple):
-    """An answered request; status 0 where the connection was cut instead."""
+class RecordedRequest(NamedTuple):
+    """A handled request. The status is 0 if the connection was dropped without a response."""
 
-    request: Named
+    request: RequestInfo
     status: int
 
 
-class StageApp:
-    """ASGI application round the one of a node."""
+class ControlledApp:
+    """Wraps the ASGI application of the node that is currently open."""
 
     def __init__(
         self,
         opened: Callable[[], Awaitable[Node]],
-        clock: StageClock,
+        clock: ControlledClock,
         listen: ListenSettings,
         rollback: FastRollback,
     ) -> None:
@@ -62,13 +62,12 @@ class StageApp:
         self._idle = asyncio.Event()
         self._idle.set()
         self._requests_count = 0
-        self.interventions = Interventions()
-        self.seen: deque[Seen] = deque(maxlen=_SEEN_MAX)
-        self.has_people = False
-        """Whether somebody may have made users, roles or policies."""
+        self.faults = FaultRules()
+        self.recorded: deque[RecordedRequest] = deque(maxlen=_RECORDED_MAX)
+        self.has_identities = False
+        """Whether a client may have created users, roles or policies, which deleting the buckets does not remove."""
 
     async def wait_until_idle(self) -> None:
-        """Wait until the node has no request."""
         await self._idle.wait()
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
@@ -89,85 +88,85 @@ class StageApp:
             return
         self._requests_count += 1
         self._idle.clear()
-        self.has_people |= raw.method == "POST" and raw.raw_path == b"/"
-        self._clock.hear(parse_basic(headers.get(b"x-amz-date", b"")), is_alone=is_own)
+        self.has_identities |= raw.method == "POST" and raw.raw_path == b"/"
+        self._clock.observe_signature(
+            parse_basic(headers.get(b"x-amz-date", b"")), is_request_only=is_own
+        )
         try:
             token = headers.get(b"x-amz-client-token")
             if token and not _GENERATED_TOKEN.fullmatch(token):
                 # The fast rollback keeps used tokens, so the next test's rename would count as a retry.
                 await self._rollback.discard(node)
             if self._rollback.is_active and (not is_read or b"x-tigris-snapshot" in headers):
-                await self._rollback.note(node, self.name(raw))
+                await self._rollback.track(node, self.describe(raw))
             if is_own:
                 await node.app(scope, receive, send)
             else:
-                await self._answer(node, _Exchange(self.name(raw), send), scope, receive)
+                await self._handle(node, _Exchange(self.describe(raw), send), scope, receive)
         finally:
             self._requests_count -= 1
             if not self._requests_count:
                 self._idle.set()
 
-    async def _answer(
+    async def _handle(
         self, node: Node, exchange: _Exchange, scope: MutableMapping[str, Any], receive: Receive
     ) -> None:
         try:
-            await self._play(node, exchange, scope, receive)
+            await self._inject_faults(node, exchange, scope, receive)
         finally:
-            self.seen.append(Seen(exchange.named, exchange.status))
+            self.recorded.append(RecordedRequest(exchange.request, exchange.status))
 
-    async def _play(
+    async def _inject_faults(
         self, node: Node, exchange: _Exchange, scope: MutableMapping[str, Any], receive: Receive
     ) -> None:
-        for intervention in self.interventions.take(exchange.named):
-            if intervention.delay_s:
-                await asyncio.sleep(intervention.delay_s)
-            if intervention.cut_after_bytes == 0:
-                raise asyncio.CancelledError  # how the server is told to cut a connection
-            if intervention.cut_after_bytes:
-                exchange.left_bytes = intervention.cut_after_bytes
-            if intervention.error:
-                await _refuse(error_named(intervention.error), scope, receive, exchange.send)
+        for rule in self.faults.take(exchange.request):
+            if rule.delay_s:
+                await asyncio.sleep(rule.delay_s)
+            if rule.cut_after_bytes == 0:
+                raise asyncio.CancelledError  # makes the HTTP server drop the connection
+            if rule.cut_after_bytes:
+                exchange.left_bytes = rule.cut_after_bytes
+            if rule.error:
+                await _send_error(error_named(rule.error), scope, receive, exchange.send)
                 return
         await node.app(scope, receive, exchange.send)
 
-    def name(self, raw: RawRequest) -> Named:
-        """Say what a request is about; nothing but its path where the node will refuse it."""
+    def describe(self, raw: RawRequest) -> RequestInfo:
+        """Return a request's operation, bucket and key. A malformed request gets only its path, as the key."""
         try:
             request = parse_target(raw, self._names)
             key = None if request.key is None else request.key.decode("utf-8", "surrogateescape")
-            return Named(resolve(request).name, request.bucket, key)
+            return RequestInfo(resolve(request).name, request.bucket, key)
         except ObjstoreError:
-            return Named("Unknown", None, raw.raw_path.decode("latin-1"))
+            return RequestInfo("Unknown", None, raw.raw_path.decode("latin-1"))
 
 
-class StageConsole(LazyConsole):
-    """Asks the console of the node that is open now."""
+class ControlledConsole(LazyConsole):
+    """Delegates to the console of the node that is currently open."""
 
     def __init__(self, opened: Callable[[], Awaitable[Node]]) -> None:
         super().__init__()
         self._opened = opened
 
     async def loaded(self) -> ConsoleApps:
-        """See `LazyConsole`."""
         return await (await self._opened()).console.loaded()
 
     def load(self) -> ConsoleApps:
-        """Leave it to the first request."""
+        """Defer loading until the first request."""
         return ConsoleApps(self, self)
 
 
 class _Exchange:
-    """One request on its way through the stage."""
+    """The response side of one request: records the status, and can truncate the body."""
 
-    def __init__(self, named: Named, send: Send) -> None:
-        self.named = named
+    def __init__(self, request: RequestInfo, send: Send) -> None:
+        self.request = request
         self.status = 0
         self.left_bytes: int | None = None
-        """Body bytes until the connection is cut."""
+        """The number of body bytes until the connection is dropped."""
         self._send = send
 
     async def send(self, message: MutableMapping[str, Any]) -> None:
-        """Send what the node answers, or the beginning of it."""
         if message["type"] == "http.response.start":
             self.status = message["status"]
         body = message.get("body", b"")
@@ -181,10 +180,10 @@ class _Exchange:
         raise asyncio.CancelledError
 
 
-async def _refuse(
+async def _send_error(
     error: ObjstoreError, scope: MutableMapping[str, Any], receive: Receive, send: Send
 ) -> None:
-    """Answer with an error, after the whole body: clients that still send see a broken connection instead."""
+    """Read the whole body, then send an error. A client that is still sending would otherwise see a broken connection."""
     while (await receive()).get("more_body"):
         pass
     is_head = scope["method"] == "HEAD"

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from objstore.testing.rehearsal.mould import Mould, is_of_this_user
+from objstore.testing.process.fork_server import ForkServer, is_same_user
 
 
 def test_it_ends_with_its_last_owner_whatever_he_said(tmp_path):
@@ -15,10 +15,10 @@ def test_it_ends_with_its_last_owner_whatever_he_said(tmp_path):
         listener.bind(str(tmp_path / "socket"))
         listener.listen()
         owner.connect(str(tmp_path / "socket"))
-        assert is_of_this_user(owner)
+        assert is_same_user(owner)
         socket.send_fds(owner, [b'{"command": ["unfin'], [listener.fileno()] * 2)
         # A process that another test forked meanwhile may have it, too.
         owner.shutdown(socket.SHUT_RDWR)
         owner.close()
         with pytest.raises(SystemExit):
-            Mould(listener).await_order()
+            ForkServer(listener).wait_for_launch()

@@ -14,12 +14,11 @@ __all__ = ["is_unsynced", "stop_syncing"]
 
 
 def is_unsynced() -> bool:
-    """Tell whether this process syncs nothing."""
     return os.fsync is _do_nothing
 
 
 def stop_syncing() -> None:
-    """Let calls that sync a file return at once, for the whole process."""
+    """Make fsync and fdatasync return immediately in the whole process, and turn off SQLite's syncs."""
     for name in ("fsync", "fdatasync"):
         setattr(os, name, _do_nothing)
     apsw.connection_hooks.append(_never_sync)
@@ -30,13 +29,13 @@ def _do_nothing(_file: object) -> None:
 
 
 def _never_sync(connection: apsw.Connection) -> None:
-    """Switch the syncs of a database off, and overhear whoever would switch them on again."""
+    """Turn off the syncs of a database, and ignore later attempts to turn them on."""
     connection.execute("PRAGMA synchronous=OFF")
-    connection.authorizer = _overhear
+    connection.authorizer = _ignore_sync_pragma
 
 
-def _overhear(
+def _ignore_sync_pragma(
     action: int, name: str | None, value: str | None, _database: str | None, _trigger: str | None
 ) -> int:
-    is_asked = action == apsw.SQLITE_PRAGMA and name == "synchronous" and value is not None
-    return apsw.SQLITE_IGNORE if is_asked else apsw.SQLITE_OK
+    is_sync_pragma = action == apsw.SQLITE_PRAGMA and name == "synchronous" and value is not None
+    return apsw.SQLITE_IGNORE if is_sync_pragma else apsw.SQLITE_OK

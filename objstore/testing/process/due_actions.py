@@ -11,7 +11,7 @@ from objstore.jobs.job import JobState
 from objstore.jobs.lifecycle import LifecycleJob
 from objstore.model.instant import Instant
 from objstore.server.node import Node
-from objstore.testing.rehearsal.stage_clock import StageClock
+from objstore.testing.process.controlled_clock import ControlledClock
 
 __all__ = ["advance_in_steps", "run_due_actions"]
 
@@ -19,7 +19,9 @@ _LEADERS_TIMEOUT_S: Final = 60.0
 _POLL_S: Final = 0.02
 
 
-async def advance_in_steps(node: Node, clock: StageClock, total_ms: int, *, day_s: float) -> None:
+async def advance_in_steps(
+    node: Node, clock: ControlledClock, total_ms: int, *, day_s: float
+) -> None:
     """Advance the clock to `total_ms`, and stop at each time at which a lifecycle action is due.
 
     An action can start the period of another one: a version is noncurrent from the time of its delete marker. The number of

@@ -20,16 +20,16 @@ from objstore.observability.health import Readiness
 from objstore.observability.versions import versions
 from objstore.replication import isal
 from objstore.server.serve import run as run_node
-from objstore.testing.rehearsal.door import Door
-from objstore.testing.rehearsal.lenient import lenient_settings, relax_limits
-from objstore.testing.rehearsal.owner import Owner
-from objstore.testing.rehearsal.stage import Stage, open_stage
-from objstore.testing.rehearsal.stage_clock import StageClock
+from objstore.testing.process.control import ControlHandler
+from objstore.testing.process.controlled_clock import ControlledClock
+from objstore.testing.process.controlled_node import ControlledNode, open_controlled_node
+from objstore.testing.process.lenient import lenient_settings, relax_limits
+from objstore.testing.process.owner_link import OwnerLink
 
-__all__ = ["fitted", "import_rest", "run"]
+__all__ = ["import_rest", "run", "with_connection_limit"]
 
 
-def run(owner: Owner, *, is_lenient: bool = False) -> None:
+def run(owner: OwnerLink, *, is_lenient: bool = False) -> None:
     """Run the command line and end the process."""
     if is_lenient:
         relax_limits()
@@ -37,7 +37,7 @@ def run(owner: Owner, *, is_lenient: bool = False) -> None:
 
 
 def import_rest() -> None:
-    """Load what each server would otherwise load for itself, during and after its start."""
+    """Preload the modules that each server would otherwise import during and after its start."""
     preload(REQUEST_MODULES + MAIN_PROCESS_MODULES)
     for backend in ("single", "multidrive"):
         import_module(f"objstore.server.backends.{backend}")
@@ -48,9 +48,14 @@ def import_rest() -> None:
 
 
 def _serve(
-    owner: Owner, dirs: tuple[Path, ...], config: Path | None, *, is_lenient: bool, **options: Any
+    owner: OwnerLink,
+    dirs: tuple[Path, ...],
+    config: Path | None,
+    *,
+    is_lenient: bool,
+    **options: Any,
 ) -> int:
-    settings = fitted(product.read_settings(dirs, config, options))
+    settings = with_connection_limit(product.read_settings(dirs, config, options))
     settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
     if is_lenient:
         settings = lenient_settings(settings, owner.scratch)
@@ -58,21 +63,25 @@ def _serve(
     def announce(text: str) -> None:
         gc.enable()  # see `launch`
         product.announce(text)
-        owner.tell(ready=True)
+        owner.send(ready=True)
 
     return run_node(settings, partial(_open, owner), announce=announce)
 
 
 @asynccontextmanager
-async def _open(owner: Owner, settings: Settings, readiness: Readiness) -> AsyncIterator[Stage]:
-    clock = StageClock(SystemClock())
-    async with open_stage(settings, readiness, clock=clock, scratch=owner.scratch) as stage:
-        Door(owner, stage, clock).open()
-        yield stage
+async def _open(
+    owner: OwnerLink, settings: Settings, readiness: Readiness
+) -> AsyncIterator[ControlledNode]:
+    clock = ControlledClock(SystemClock())
+    async with open_controlled_node(
+        settings, readiness, clock=clock, scratch=owner.scratch
+    ) as node:
+        ControlHandler(owner, node, clock).start()
+        yield node
 
 
-def fitted(settings: Settings) -> Settings:
-    """Take no more connections than this process may open files for: few are enough for tests."""
+def with_connection_limit(settings: Settings) -> Settings:
+    """Lower the connection limit to what the open-file limit allows. Tests need few connections."""
     fit = connections_that_fit(len(settings.storage.dirs))
     if not 0 < fit < settings.listen.connections_max:
         return settings

@@ -24,8 +24,8 @@ from objstore.service.snapshots.registry import view_of
 
 if TYPE_CHECKING:
     from objstore.server.node import Node
-    from objstore.testing.rehearsal.interventions import Named
-    from objstore.testing.rehearsal.stage_clock import StageClock
+    from objstore.testing.process.controlled_clock import ControlledClock
+    from objstore.testing.process.faults import RequestInfo
 
 __all__ = ["FastRollback"]
 
@@ -44,9 +44,9 @@ _log = structlog.get_logger("objstore.testing")
 
 
 class FastRollback:
-    """Follows the changes since one snapshot of the test server. Only `note` may run concurrently with requests."""
+    """Tracks the changes since one saved state of the test server. Only `track` may run concurrently with requests."""
 
-    def __init__(self, clock: StageClock, *, may_have_snapshots: bool) -> None:
+    def __init__(self, clock: ControlledClock, *, may_have_snapshots: bool) -> None:
         """A restarted server may have the bucket snapshots of its earlier process."""
         self._clock = clock
         self._number: int | None = None
@@ -58,7 +58,7 @@ class FastRollback:
         self.is_active = may_have_snapshots
 
     async def prepare(self, node: Node, number: int) -> None:
-        """Begin to follow changes. The node has the content of the snapshot with this number."""
+        """Begin to track changes. The node has the content of the saved state with this number."""
         parts, self.is_active = _parts(node), True
         self._snapshots, self._written = {}, {}
         try:
@@ -71,7 +71,7 @@ class FastRollback:
         except ObjstoreError:
             await self.discard(node)
 
-    async def note(self, node: Node, request: Named) -> None:
+    async def track(self, node: Node, request: RequestInfo) -> None:
         """Call this before a request that can change something, or that would show the bucket snapshots."""
         name = request.bucket
         if self._number is None or name is None:
@@ -151,7 +151,9 @@ class FastRollback:
         if current is not None:
             await parts.writer.delete(to)
         if source is not None:
-            self._clock.hear(Instant(source.last_modified - self._clock.advanced_ms), is_alone=True)
+            self._clock.observe_signature(
+                Instant(source.last_modified - self._clock.advanced_ms), is_request_only=True
+            )
             await parts.writer.copy(to._replace(current=None), source)
 
 

@@ -21,41 +21,41 @@ from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
 from objstore.storage.layout import is_own_name
 from objstore.tasks import background
-from objstore.testing.rehearsal.due_actions import advance_in_steps
-from objstore.testing.rehearsal.rollback import FastRollback
-from objstore.testing.rehearsal.stage_app import StageApp, StageConsole
-from objstore.testing.rehearsal.stage_clock import StageClock
-from objstore.testing.rehearsal.unsynced import is_unsynced
+from objstore.testing.process.controlled_app import ControlledApp, ControlledConsole
+from objstore.testing.process.controlled_clock import ControlledClock
+from objstore.testing.process.due_actions import advance_in_steps
+from objstore.testing.process.rollback import FastRollback
+from objstore.testing.process.unsynced import is_unsynced
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
 
-__all__ = ["Stage", "open_stage"]
+__all__ = ["ControlledNode", "open_controlled_node"]
 
 T = TypeVar("T")
 Change = Callable[[], None]
-"""What is done to the directories while no node has them open."""
+"""A change to the data directories, made while the node is closed."""
 _IDLE_S = 10.0
-"""What requests in flight may take before the node closes under them."""
+"""How long requests in flight may delay the closing of the node."""
 
 
-class Stage:
-    """What serving needs of a node, whichever is open now (`objstore.server.serve.ServedNode`)."""
+class ControlledNode:
+    """A `ServedNode` (`objstore.server.serve`) that delegates to the node that is currently open."""
 
-    def __init__(self, settings: Settings, clock: StageClock, scratch: Path) -> None:
+    def __init__(self, settings: Settings, clock: ControlledClock, scratch: Path) -> None:
         self._settings = settings
         self.clock = clock
-        self._snapshots = scratch / "snapshots"
+        self._saved = scratch / "snapshots"
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
-        self._rollback = FastRollback(clock, may_have_snapshots=self._snapshots.exists())
+        self._rollback = FastRollback(clock, may_have_snapshots=self._saved.exists())
         # Directories that outlive the server must not be left with bucket snapshots.
         self._is_temporary = all(path.is_relative_to(scratch) for path in settings.storage.dirs)
-        self.app = StageApp(self.opened, clock, settings.listen, self._rollback)
+        self.app = ControlledApp(self.opened, clock, settings.listen, self._rollback)
 
     async def opened(self) -> Node:
-        """Return the node as soon as it is open; raise what its opening raised."""
+        """Wait until the node is open and return it. Raises the error of a failed start."""
         return await asyncio.shield(self._node)
 
     @property
@@ -64,17 +64,14 @@ class Stage:
 
     @property
     def readiness(self) -> Readiness:
-        """That of the node that is open now."""
         return self._open.readiness
 
     @property
     def root_keys(self) -> RootKeys:
-        """The root pair."""
         return self._open.root_keys
 
     @property
     def notices(self) -> tuple[str, ...]:
-        """What the log begins with."""
         notice = "Test server   exits with its parent process"
         if is_unsynced():
             notice += "; fsync is disabled, so a machine crash can lose all data"
@@ -82,13 +79,11 @@ class Stage:
 
     @property
     def metrics(self) -> Metrics:
-        """What the open node counts."""
         return self._open.metrics
 
     @property
-    def console(self) -> StageConsole:
-        """The web console of whichever node is open; test servers have none unless asked for."""
-        return StageConsole(self._without_rollback)
+    def console(self) -> ControlledConsole:
+        return ControlledConsole(self._without_rollback)
 
     async def _without_rollback(self) -> Node:
         node = await self.opened()
@@ -97,11 +92,10 @@ class Stage:
 
     @property
     def workers(self) -> WorkerGroup | None:
-        """The other processes; what is arranged does not reach them."""
         return self._open.workers
 
     async def keep_open(self, readiness: Readiness) -> None:
-        """Open the node, and again after each change, until there is no further one. In one task, as its task groups want it."""
+        """Open the node, and reopen it after each change until `close`. Its task groups need all of this in one task."""
         while True:
             try:
                 async with open_node(self._settings, readiness, clock=self.clock) as node:
@@ -119,7 +113,6 @@ class Stage:
             readiness = Readiness()
 
     def close(self) -> None:
-        """Let the node close, and not be opened again."""
         if self._change is not None and not self._change.done():
             self._change.set_result(None)
 
@@ -151,32 +144,31 @@ class Stage:
                 self._node.set_result(node)
 
     async def reset(self) -> None:
-        """Remove everything but the buckets that the server was started with."""
+        """Remove everything except the buckets that the server was started with."""
         await self._reopen(self._empty)
-        self.app.has_people = False
+        self.app.has_identities = False
 
-    async def has_people(self) -> bool:
-        """Tell whether there may be more than buckets that a reset has to remove."""
-        return self.app.has_people
+    async def has_identities(self) -> bool:
+        return self.app.has_identities
 
-    async def snapshot(self) -> int:
-        """Keep what there is, and return its number."""
-        number = 1 + len(list(self._snapshots.glob("*")))  # some may be of an earlier run
+    async def save(self) -> int:
+        """Save the content of the node, and return the number of the saved state."""
+        number = 1 + len(list(self._saved.glob("*")))  # some may be from before a restart
         await self._without_rollback()
-        await self._reopen(lambda: self._copy_out(self._snapshots / str(number)))
+        await self._reopen(lambda: self._copy_out(self._saved / str(number)))
         if self._is_temporary:
             await self._while_idle(self._rollback.prepare, number)
         return number
 
     async def restore(self, number: object) -> None:
-        """Bring back what was kept. Raises `ValueError`."""
-        kept = self._snapshots / str(number)
-        if not isinstance(number, int) or not kept.exists():
+        """Restore a saved state. Raises `ValueError` if it does not exist."""
+        saved = self._saved / str(number)
+        if not isinstance(number, int) or not saved.exists():
             raise ValueError(f"there is no snapshot {number}")
         if await self._while_idle(self._rollback.roll_back, number):
             return
-        await self._reopen(lambda: self._copy_in(kept))
-        self.app.has_people = True  # as far as is known
+        await self._reopen(lambda: self._copy_in(saved))
+        self.app.has_identities = True  # the saved state may have some
         if self._is_temporary:
             await self._while_idle(self._rollback.prepare, number)
 
@@ -192,14 +184,14 @@ class Stage:
         for directory in self._settings.storage.dirs:
             _remove_files(directory, is_shared=self._settings.storage.bucket_directories)
 
-    def _copy_out(self, kept: Path) -> None:
+    def _copy_out(self, saved: Path) -> None:
         for number, directory in enumerate(self._settings.storage.dirs):
-            _copy_files(directory, kept / str(number))
+            _copy_files(directory, saved / str(number))
 
-    def _copy_in(self, kept: Path) -> None:
+    def _copy_in(self, saved: Path) -> None:
         self._empty()
         for number, directory in enumerate(self._settings.storage.dirs):
-            _copy_files(kept / str(number), directory)
+            _copy_files(saved / str(number), directory)
 
 
 def _own_files(folder: Path, *, is_shared: bool = True) -> Iterator[tuple[str, list[str]]]:
@@ -211,14 +203,14 @@ def _own_files(folder: Path, *, is_shared: bool = True) -> Iterator[tuple[str, l
 
 
 def _remove_files(folder: Path, *, is_shared: bool) -> None:
-    """Remove all files in a folder and leave the folders in it: a drive has hundreds, which take long to make."""
+    """Remove all files below a folder. Keep the subfolders, because a drive has hundreds and creating them is slow."""
     for parent, names in _own_files(folder, is_shared=is_shared):
         for name in names:
             os.unlink(f"{parent}/{name}")  # noqa: PTH108 - thousands of them
 
 
 def _copy_files(source: Path, target: Path) -> None:
-    """Copy what is in a folder; shards are never written to again, so they get another name where that is possible."""
+    """Copy the files below a folder. Shards are immutable, so they are hard-linked where possible."""
     for parent, names in _own_files(source):
         if not names:
             continue
@@ -226,7 +218,7 @@ def _copy_files(source: Path, target: Path) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         for name in names:
             if name.endswith("-room"):
-                continue  # only keeps room for others, and is made anew
+                continue  # a ballast file, which the node creates again
             if "/shards/" in parent:
                 with suppress(OSError):
                     (folder / name).hardlink_to(f"{parent}/{name}")
@@ -236,23 +228,23 @@ def _copy_files(source: Path, target: Path) -> None:
 
 
 @asynccontextmanager
-async def open_stage(
-    settings: Settings, readiness: Readiness, *, clock: StageClock, scratch: Path
-) -> AsyncIterator[Stage]:
-    """Open a node on a stage for the length of the block; raises what opening a node raises."""
-    stage = Stage(settings, clock, scratch)
+async def open_controlled_node(
+    settings: Settings, readiness: Readiness, *, clock: ControlledClock, scratch: Path
+) -> AsyncIterator[ControlledNode]:
+    """Keep a controlled node open during the block. Raises the errors of `open_node`."""
+    node = ControlledNode(settings, clock, scratch)
     closed = asyncio.Event()
 
     async def keep_open() -> None:
         try:
-            await stage.keep_open(readiness)
+            await node.keep_open(readiness)
         finally:
             closed.set()
 
     async with background(keep_open):
-        await stage.opened()
+        await node.opened()
         try:
-            yield stage
+            yield node
         finally:
-            stage.close()
+            node.close()
             await closed.wait()

@@ -17,54 +17,54 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
-__all__ = ["Owner"]
+__all__ = ["OwnerLink"]
 
 _ATTEMPTS = 20
-"""Files may come into a folder while it is removed."""
+"""Attempts to remove the scratch directory, because the server may create files in it meanwhile."""
 
 
-class Owner:
-    """Who started this process."""
+class OwnerLink:
+    """The server's end of the control socket."""
 
     def __init__(
-        self, connection: socket.socket, scratch: Path, *, gone: Callable[[], None]
+        self, connection: socket.socket, scratch: Path, *, on_exit: Callable[[], None]
     ) -> None:
         self.scratch = scratch
-        """Folder for what goes with the server."""
+        """The directory that is removed when the server exits."""
         self._connection = connection
-        self._gone = gone
+        self._on_exit = on_exit
         self._sending = threading.Lock()
-        self.asks: Callable[[dict[str, Any]], None] = lambda _message: None
-        """Takes what the owner asks for, on a thread of its own."""
+        self.on_request: Callable[[dict[str, Any]], None] = lambda _message: None
+        """Called on the listener thread with each request of the owner."""
 
     @classmethod
-    def at_standard_input(cls, scratch: Path) -> Self:
-        """Watch over the owner from now on; nobody else inherits the socket."""
+    def from_standard_input(cls, scratch: Path) -> Self:
+        """Take over the socket on standard input, so that no child process inherits it, and start listening."""
         connection = socket.socket(fileno=os.dup(0))
         connection.setblocking(True)
         nowhere = os.open(os.devnull, os.O_RDONLY)
         os.dup2(nowhere, 0)
         os.close(nowhere)
-        owner = cls(connection, scratch, gone=lambda: _end_with(scratch))
+        owner = cls(connection, scratch, on_exit=lambda: _clean_up_and_exit(scratch))
         threading.Thread(target=owner.listen, name="owner", daemon=True).start()
         return owner
 
-    def tell(self, **news: Any) -> None:
-        """Send a message; one who is gone needs none."""
+    def send(self, **message: Any) -> None:
+        """Send a message. It is dropped if the owner has exited."""
         with self._sending, suppress(OSError):
-            self._connection.sendall(json.dumps(news).encode() + b"\n")
+            self._connection.sendall(json.dumps(message).encode() + b"\n")
 
     def listen(self) -> None:
-        """Take messages until the owner is gone."""
+        """Receive requests until the owner exits."""
         with suppress(OSError), self._connection, self._connection.makefile("rb") as lines:
             for line in lines:
-                if line.endswith(b"\n"):  # else the owner went in the middle of it
-                    self.asks(json.loads(line))
-        self._gone()
+                if line.endswith(b"\n"):  # otherwise the owner exited in the middle of it
+                    self.on_request(json.loads(line))
+        self._on_exit()
 
 
-def _end_with(scratch: Path) -> None:
-    """Remove the files and end every process of this server. Nothing is lost: its data was temporary, or is durable."""
+def _clean_up_and_exit(scratch: Path) -> None:
+    """Remove the scratch directory and kill the server's processes. Its data is either temporary or durable."""
     for _ in range(_ATTEMPTS):
         shutil.rmtree(scratch, ignore_errors=True)
         if not scratch.exists():

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.config.settings import ListenSettings
-from objstore.testing.rehearsal.interventions import Intervention, Named
-from objstore.testing.rehearsal.rollback import FastRollback
-from objstore.testing.rehearsal.stage_app import Seen, StageApp
+from objstore.testing.process.controlled_app import ControlledApp, RecordedRequest
+from objstore.testing.process.faults import FaultRule, RequestInfo
+from objstore.testing.process.rollback import FastRollback
 
 SCOPE = {"method": "PUT", "query_string": b"", "headers": [(b"host", b"x")], "scheme": "http"}
 
@@ -45,34 +45,38 @@ def app():
     async def opened():
         return SimpleNamespace(app=node)
 
-    clock = SimpleNamespace(hear=lambda _at, is_alone: None)
+    clock = SimpleNamespace(observe_signature=lambda _at, is_request_only: None)
     rollback = FastRollback(clock, may_have_snapshots=False)
-    return lambda: StageApp(opened, clock, ListenSettings(), rollback)
+    return lambda: ControlledApp(opened, clock, ListenSettings(), rollback)
 
 
 def test_a_refused_upload_is_read_to_its_end(app):
     """A client that still sends would see a broken connection instead of the error that the test wants it to see."""
 
     async def story():
-        stage = app()
-        stage.interventions.add(Intervention(operation="PutObject", error="SlowDown"))
-        sent, unread = await ask(stage, b"/box/k", (b"a", b"b", b"c"))
+        wrapper = app()
+        wrapper.faults.add(FaultRule(operation="PutObject", error="SlowDown"))
+        sent, unread = await ask(wrapper, b"/box/k", (b"a", b"b", b"c"))
         assert (sent[0]["status"], unread) == (503, [])
         assert b"<Code>SlowDown</Code>" in sent[1]["body"]
-        assert list(stage.seen) == [Seen(Named("PutObject", "box", "k"), 503)]
+        assert list(wrapper.recorded) == [
+            RecordedRequest(RequestInfo("PutObject", "box", "k"), 503)
+        ]
 
     asyncio.run(story())
 
 
 def test_own_pages_and_nonsense_pass(app):
-    """Nothing can be arranged for them, and nobody counts on them."""
+    """Nothing can be rules for them, and nobody counts on them."""
 
     async def story():
-        stage = app()
-        stage.interventions.add(Intervention(operation="PutObject", error="SlowDown"))
+        wrapper = app()
+        wrapper.faults.add(FaultRule(operation="PutObject", error="SlowDown"))
         for path in (b"/_/health/ready", b"/box/%"):
-            assert (await ask(stage, path))[0][0]["status"] == 200
-        assert list(stage.seen) == [Seen(Named("Unknown", None, "/box/%"), 200)]
-        await asyncio.wait_for(stage.wait_until_idle(), 1)
+            assert (await ask(wrapper, path))[0][0]["status"] == 200
+        assert list(wrapper.recorded) == [
+            RecordedRequest(RequestInfo("Unknown", None, "/box/%"), 200)
+        ]
+        await asyncio.wait_for(wrapper.wait_until_idle(), 1)
 
     asyncio.run(story())

@@ -1,40 +1,40 @@
-"""What is arranged to go wrong, and for whom."""
+"""What is rules to go wrong, and for whom."""
 
 from __future__ import annotations
 
 import pytest
 
 from objstore.model.errors import NoSuchKey, SlowDown
-from objstore.testing.rehearsal.interventions import (
-    Intervention,
-    Interventions,
-    Named,
+from objstore.testing.process.faults import (
+    FaultRule,
+    FaultRules,
+    RequestInfo,
     error_named,
 )
 
-PUT = Named("PutObject", "photos", "a")
+PUT = RequestInfo("PutObject", "photos", "a")
 
 
 def test_an_intervention_is_for_what_it_names():
     """A test that breaks one upload wants all others to work."""
-    arranged = Interventions()
+    rules = FaultRules()
     for narrowed in ({}, {"bucket": "photos"}, {"key": "a"}, {"bucket": "other"}, {"key": "b"}):
-        arranged.add(Intervention(operation="PutObject", **narrowed))
-    arranged.add(Intervention(operation="*", delay_s=1))
-    arranged.add(Intervention(operation="GetObject"))
-    assert len(arranged.take(PUT)) == 4
-    assert len(arranged.take(Named("Unknown", None, None))) == 1
-    arranged.clear()
-    assert not arranged
+        rules.add(FaultRule(operation="PutObject", **narrowed))
+    rules.add(FaultRule(operation="*", delay_s=1))
+    rules.add(FaultRule(operation="GetObject"))
+    assert len(rules.take(PUT)) == 4
+    assert len(rules.take(RequestInfo("Unknown", None, None))) == 1
+    rules.clear()
+    assert not rules
 
 
 def test_times_are_counted_for_each():
     """Twice means that the third try of a client goes through."""
-    arranged = Interventions()
-    arranged.add(Intervention(operation="PutObject", error="SlowDown", times=2))
-    assert [len(arranged.take(PUT)) for _ in range(4)] == [1, 1, 0, 0]
-    arranged.add(Intervention(operation="PutObject", error="SlowDown", times=0))
-    assert not arranged
+    rules = FaultRules()
+    rules.add(FaultRule(operation="PutObject", error="SlowDown", times=2))
+    assert [len(rules.take(PUT)) for _ in range(4)] == [1, 1, 0, 0]
+    rules.add(FaultRule(operation="PutObject", error="SlowDown", times=0))
+    assert not rules
 
 
 def test_errors_have_the_name_of_their_code_or_class():
@@ -48,11 +48,11 @@ def test_errors_have_the_name_of_their_code_or_class():
 def test_a_typing_error_is_told(wrong):
     """An arrangement that never comes true would make a test pass for no reason."""
     with pytest.raises(ValueError, match="is not an S3 "):
-        Interventions().add(Intervention(**wrong))
+        FaultRules().add(FaultRule(**wrong))
 
 
 @pytest.mark.parametrize("wrong", [{"times": -1}, {"delay_s": -0.1}, {"cut_after_bytes": -1}])
 def test_less_than_nothing_is_told(wrong):
     """It would do something, and hardly what was meant."""
     with pytest.raises(ValueError, match="must not be negative"):
-        Interventions().add(Intervention(operation="*", **wrong))
+        FaultRules().add(FaultRule(operation="*", **wrong))

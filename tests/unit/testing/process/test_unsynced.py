@@ -7,7 +7,7 @@ import sys
 
 PROGRAM = """
 import os, sys
-from objstore.testing.rehearsal.unsynced import is_unsynced, stop_syncing
+from objstore.testing.process.unsynced import is_unsynced, stop_syncing
 assert not is_unsynced()
 stop_syncing()
 assert is_unsynced()
