@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections import Counter
 
 from tests.conformance.results import (
+    FAILED,
     HERE,
     KEYCLOAK_RESULTS,
     PASSED,
     S3_TESTS_RESULTS,
+    SKIPPED,
+    load_reasons,
     read_list,
     read_title,
 )
@@ -32,6 +35,7 @@ def render() -> str:
         *sdk_section(),
         *s3_tests_section(),
         *keycloak_section(),
+        *iceberg_section(),
     ]
     return "\n".join(lines) + "\n"
 
@@ -41,7 +45,8 @@ def write_page() -> None:
 
 
 def sdk_section() -> list[str]:
-    totals, reasons = [], []
+    totals = []
+    reasons: dict[str, list[str]] = {}
     for suite in all_suites().values():
         record = Record.load(suite)
         if not record.ours:
@@ -51,9 +56,8 @@ def sdk_section() -> list[str]:
         totals.append(
             f"| {suite.title} | {len(record.ours | record.peer)} | {passed[0]} | {suite.peer}: {passed[1]} | {len(gaps)} |"
         )
-        for text in dict.fromkeys(gaps.values()):
-            names = [f"`{name}`".replace("|", "\\|") for name in gaps if gaps[name] == text]
-            reasons.append(f"| {suite.title} | {', '.join(names)} | {text or 'Not explained'} |")
+        for text, count in Counter(gaps.values()).items():
+            reasons.setdefault(text or "Not explained", []).append(f"{suite.title}: {count}")
     return [
         *("", "## Suites written for MinIO and moto", ""),
         "`make conformance-sdks SUITES=DIR` runs these suites against `objstore-node server`, or against the test kit where",
@@ -66,8 +70,8 @@ def sdk_section() -> list[str]:
             "|---|---|---|---|---|",
         ),
         *totals,
-        *("", "| Suite | Gaps | Reason |", "|---|---|---|"),
-        *reasons,
+        *("", "| Gaps | Reason |", "|---|---|"),
+        *(f"| {', '.join(suites)} | {text} |" for text, suites in reasons.items()),
     ]
 
 
@@ -102,6 +106,26 @@ def keycloak_section() -> list[str]:
         f"**{passed} of these {total} pass** with Keycloak 26.5.6. They are not part of the total above.",
         *("", "| Tests | Reason |", "|---|---|"),
         *(f"| {count} | {text} |" for text, count in results.most_common()),
+    ]
+
+
+def iceberg_section() -> list[str]:
+    file = HERE / "iceberg_kit.txt"
+    results = read_list(file)
+    counts = Counter(results.values())
+    failed = [name for name, result in results.items() if result == FAILED]
+    return [
+        *("", "## Iceberg", ""),
+        f"`make conformance-iceberg SUITES=DIR` runs the REST compatibility kit of {read_title(file)},",
+        "for tables and views, with vended credentials.",
+        f"**{counts[PASSED]} of {counts.total()} tests pass.** {counts[SKIPPED]} are skipped:",
+        "the kit disables one, and the others need a namespace without a name.",
+        "PyIceberg 0.12's `tests/integration/test_catalog.py` passed its 40 tests in a manual run.",
+        *("", "| Tests | Reason |", "|---|---|"),
+        *(
+            f"| {sum(map(reason.fits, failed))} | {reason.text} |"
+            for reason in load_reasons(file.with_suffix(".toml"))
+        ),
     ]
 
 

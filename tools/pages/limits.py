@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -17,14 +18,14 @@ from objstore.model.errors import check
 
 __all__ = ["limits_page"]
 
-MEASURED: Final = "## Listing large buckets"
+MEASURED: Final = "## Request latency during a drive failure"
 """The first heading of the part that is maintained by hand."""
 
 _OPENING: Final = """\
 # Limits
 
-This page lists the fixed limits, and shows how the store behaves with large buckets, failed drives and full drives.
-Configurable limits are in [settings.md](settings.md). Rule numbers refer to [s3-rules.md](s3-rules.md).
+This page lists the fixed limits, and shows how the store behaves with failed and full drives.
+Configurable limits are in [Settings](settings.md). Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).
 
 `make docs` generates the following table from `objstore/model/limits.py`; do not edit it by hand.
 
@@ -62,7 +63,8 @@ def _rows() -> Iterator[str]:
         "a limit lacks its docstring, or is not in __all__",
     )
     for name, text in documented.items():
-        yield f"| `{name}` | {_amount(name, getattr(limits, name))} | {text} |\n"
+        meaning = re.sub(r"; S3 rule ([\d.]+)\.$", r" (\1).", text)
+        yield f"| `{name}` | {_amount(name, getattr(limits, name))} | {meaning} |\n"
 
 
 def _documented(module: ast.Module) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-# A trial cluster: three nodes behind HAProxy, with Prometheus and Grafana. See docs/compose.md.
+# A trial cluster: three nodes behind HAProxy, with Prometheus and Grafana. See docs/containers.md.
 # All nodes share one machine and its disk, so they do not protect against the loss of either.
 
 name: objstore-cluster

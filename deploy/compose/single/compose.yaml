@@ -1,4 +1,4 @@
-# One objstore node. See docs/compose.md.
+# One objstore node. See docs/containers.md.
 
 name: objstore
 
