@@ -233,6 +233,7 @@ NEEDS = {
         tmpfs(1024),
         "give the container more shared memory (--shm-size)",
     ),
+    "git": Need("the checks before a release", programs("git"), "install git", tiers=(FAST,)),
     "glibc": Need(
         "the tuning of the memory allocator",
         lambda: "" if platform.libc_ver()[0] == "glibc" else "the C library is not glibc",
