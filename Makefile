@@ -68,8 +68,9 @@ test-system: announce-test-system setup clients etcd etcd-versions ## Run the lo
 test-extended: setup clients etcd etcd-versions ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
 	$(PYTEST) -m extended
 
+# For macOS, so without the fork server, which only Linux has.
 test-kit: setup ## Run only the fast tests of the test kit, objstore.testing
-	$(PYTEST) -m "not system" tests/unit/testing
+	$(PYTEST) -m "not system" tests/unit/testing --ignore-glob "*/test_fork*.py"
 
 check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, both test tiers
 	.ci/run
