@@ -15,7 +15,8 @@ import click
 
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH
+from objstore.cli.options import PATH, json_option
+from objstore.cli.output import json_result
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
@@ -173,12 +174,15 @@ class _Line:
     type=PATH,
     help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
 )
+@json_option
 def backup(
+    *,
     dirs: tuple[Path, ...],
     to: Path,
     keep: int | None,
     verify_percent: int,
     config: Path | None,
+    is_json: bool,
     **given: str | None,
 ) -> int:
     if dirs and (config or any(given.values())):
@@ -193,12 +197,20 @@ def backup(
         return print_startup_error(error, "No backup was created:")
     finally:
         line.end()
-    click.echo(
-        f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
-    )
-    _describe_verification(made.manifest)
-    _describe_moment(made.manifest)
-    _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
+    with json_result(is_json=is_json) as result:
+        result["is_complete"] = not (made.warnings or made.manifest.unreadable)
+        result.update(
+            folder=str(made.folder), shards=made.manifest.shards, copied_bytes=made.copied_bytes
+        )
+        result.update(
+            warnings=[*made.warnings, *made.replica_warnings], unreadable=made.manifest.unreadable
+        )
+        click.echo(
+            f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
+        )
+        _describe_verification(made.manifest)
+        _describe_moment(made.manifest)
+        _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
     return max(
@@ -260,7 +272,8 @@ def _save_cluster(
     is_flag=True,
     help="Give the restored store a new ID, so that it can run alongside the original.",
 )
-def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
+@json_option
+def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool) -> int:
     from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - see the module docstring
 
     line = _Line("restored")
@@ -270,16 +283,21 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
         return print_startup_error(error, "The restore failed:")
     finally:
         line.end()
-    click.echo(
-        f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
-    )
-    if made.manifest.is_cluster:
-        click.echo(_NEW_CLUSTER)
-        if len(dirs) > 1:
-            click.echo(_ONE_COPY)
-    _describe_moment(made.manifest)
-    click.echo(paused_note(dirs))
-    _describe_keys(dirs)
+    with json_result(is_json=is_json) as result:
+        unreadable = [*made.manifest.unreadable, *made.unreadable]
+        result["is_complete"] = not (made.warnings or made.damaged or unreadable)
+        result.update(directories=list(map(str, dirs)), shards=made.shards, damaged=made.damaged)
+        result.update(warnings=[*made.warnings, *made.replica_warnings], unreadable=unreadable)
+        click.echo(
+            f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
+        )
+        if made.manifest.is_cluster:
+            click.echo(_NEW_CLUSTER)
+            if len(dirs) > 1:
+                click.echo(_ONE_COPY)
+        _describe_moment(made.manifest)
+        click.echo(paused_note(dirs))
+        _describe_keys(dirs)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.superseded)
     return max(

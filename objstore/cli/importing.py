@@ -15,8 +15,8 @@ from urllib.parse import unquote_to_bytes
 import click
 
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import Parsed, duration, hidden_flag, option_group
-from objstore.cli.output import echo, format_size
+from objstore.cli.options import Parsed, duration, hidden_flag, json_option, option_group
+from objstore.cli.output import echo, format_size, json_result
 from objstore.clock import SystemClock
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
@@ -120,8 +120,15 @@ _with_flags: Final = option_group(
     multiple=True,
     help="Also trust the CA certificates in this PEM file. Repeatable.",
 )
+@json_option
 def import_(
-    source: str, to: str, include: tuple[str, ...], report: Path | None, **given: Any
+    source: str,
+    to: str,
+    include: tuple[str, ...],
+    report: Path | None,
+    *,
+    is_json: bool,
+    **given: Any,
 ) -> int:
     """Copy SOURCE into objstore, with version IDs, dates, tags, locks and bucket configurations.
 
@@ -153,7 +160,9 @@ def import_(
         raise click.ClickException(
             f"cannot write {error.filename or 'the report'}: {error.strerror}"
         ) from error
-    display.summarize(has_file=report is not None or options.verify)
+    with json_result(is_json=is_json) as result:
+        result.update(results.summary(), state=results.state)
+        display.summarize(has_file=report is not None or options.verify)
     return {"finished": 0, "failed": 1}.get(results.state, 130)
 
 

@@ -20,8 +20,8 @@ import click
 from objstore import __version__, machine
 from objstore.cli.errors import print_startup_error
 from objstore.cli.go_flags import leading_options
-from objstore.cli.options import PATH, config_option, duration, hidden_flag
-from objstore.cli.output import echo
+from objstore.cli.options import PATH, config_option, duration, hidden_flag, json_option
+from objstore.cli.output import echo_response, json_result
 from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
@@ -49,11 +49,15 @@ _CLI_HELP = """objstore: an S3-compatible object store.
 
 \b
 Getting started:
-  objstore-node serve --dev      try it with fixed keys and temporary data
-  objstore-node serve ./data     store data in ./data
-  objstore-node server ./data    the same, with MinIO's options and variables
+  objstore-node serve --dev       try it with fixed keys and temporary data
+  objstore-node serve ./data      store data in ./data
+  objstore-node bucket add photos --data ./data
+  objstore-node user add app --bucket photos --data ./data
 
-\b
+Objects are stored and read with any S3 client, or in the web console. Every command has --help with examples, and --json for
+scripts. Durations are written like 90s, 1h30m or 7d, and sizes like 64K or 10GB.
+"""
+_CLI_EPILOG = """\b
 Tab completion for bash (similar for zsh and fish):
   eval "$(_OBJSTORE_NODE_COMPLETE=bash_source objstore-node)"
 """
@@ -114,13 +118,13 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": dict.fromkeys(("serve", "healthcheck", "version"), "main")
-    | {
+    "Run": {
+        "serve": "main",
         "status": "admin.api_commands",
-        "server": "server",
-        "minio": "minio",
-        "install-minio": "minio",
-    },
+        "healthcheck": "main",
+        "version": "main",
+    }
+    | {"server": "server", "minio": "minio", "install-minio": "minio"},
     "Buckets": {
         "bucket": "admin.buckets",
         "search": "admin.api_commands",
@@ -213,7 +217,12 @@ def run_command(command: click.Command) -> NoReturn:
     sys.exit(code if isinstance(code, int) else 0)
 
 
-@click.group(cls=Commands, help=_CLI_HELP, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=Commands,
+    help=_CLI_HELP,
+    epilog=_CLI_EPILOG,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.version_option(__version__, prog_name="objstore-node")
 def cli() -> None:
     """The root of all commands."""
@@ -387,7 +396,8 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     default=3.0,
     help="Time limit for the response.  [default: 3s]",
 )
-def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
+@json_option
+def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_json: bool) -> int:
     from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
 
     try:
@@ -399,7 +409,9 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
     except ValueError as error:
         raise click.UsageError(f"address: {error}") from error
     is_ready, text = ask_readiness(asked, timeout_s=timeout_s)
-    click.echo(text, err=not is_ready)
+    with json_result(is_json=is_json) as result:
+        result.update(url=asked, is_ready=is_ready, message=text)
+        click.echo(text, err=not is_ready)
     return 0 if is_ready else 1
 
 
@@ -415,24 +427,24 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
     required=True,
     type=PATH,
 )
-def check_command(dirs: tuple[Path, ...]) -> int:
+@json_option
+def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
+    from objstore.cli.cluster.check import print_check  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
         result = check_store(dirs)
     except StartupError as error:
         return print_startup_error(error, "objstore-node check cannot open the store:")
-    for line in result.lines():
-        echo(line)
-    return 0 if result.is_whole else 1
+    return print_check(result, is_json=is_json)
 
 
 @click.command(help=_VERSION_HELP, short_help="Show the versions of objstore and its libraries.")
-def version() -> None:
-    from objstore.observability.versions import version_lines  # noqa: PLC0415
+@json_option
+def version(*, is_json: bool) -> None:
+    from objstore.observability.versions import version_lines, versions  # noqa: PLC0415
 
-    for line in version_lines():
-        click.echo(line)
+    echo_response(versions(), version_lines(), is_json=is_json)
 
 
 hidden_flag(healthcheck, "--timeout", "--timeout-s")

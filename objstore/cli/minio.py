@@ -12,7 +12,8 @@ import click
 
 from objstore import __version__
 from objstore.cli.main import Commands, cli
-from objstore.cli.options import PATH
+from objstore.cli.options import PATH, json_option
+from objstore.cli.output import echo_response
 
 __all__ = ["install_minio", "minio"]
 
@@ -44,6 +45,9 @@ Examples:
 class _Minio(Commands):
     """A group that lists only `server`, as MinIO does, but runs every command of `objstore-node`."""
 
+    def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        click.Group.format_commands(self, context, formatter)
+
     def list_commands(self, _context: click.Context) -> list[str]:
         return ["server"]
 
@@ -63,7 +67,8 @@ def minio() -> None:
     help=_INSTALL_HELP, short_help="Put a `minio` command that runs objstore on the PATH."
 )
 @click.argument("directory", metavar="[DIR]", type=PATH, required=False)
-def install_minio(directory: Path | None) -> None:
+@json_option
+def install_minio(directory: Path | None, *, is_json: bool) -> None:
     program = Path(sys.argv[0]).absolute()
     if not (program.is_file() and os.access(program, os.X_OK)):
         raise click.ClickException("run this through the installed `objstore-node` command")
@@ -72,7 +77,7 @@ def install_minio(directory: Path | None) -> None:
         _write(launcher, f'exec {shlex.join([sys.executable, str(program)])} minio "$@"\n')
     except OSError as error:
         raise click.ClickException(f"cannot write {launcher}: {error.strerror}") from error
-    click.echo(f"Installed {launcher}")
+    echo_response({"path": str(launcher)}, [f"Installed {launcher}"], is_json=is_json)
     paths = [Path(folder, "minio").absolute() for folder in os.get_exec_path()]
     found = [path for path in paths if os.access(path, os.X_OK) and path.is_file()]
     others = [path for path in found if not path.samefile(launcher)]

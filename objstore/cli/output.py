@@ -6,7 +6,8 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, redirect_stdout
 
 import click
 
@@ -19,6 +20,7 @@ __all__ = [
     "echo_response",
     "echo_row",
     "format_size",
+    "json_result",
     "restrict_output_file",
     "space_line",
 ]
@@ -51,6 +53,15 @@ def echo_row(row: object, line: str, *, is_json: bool) -> None:
         echo_json(json.dumps(row, ensure_ascii=False))
     else:
         echo(line)
+
+
+@contextmanager
+def json_result(*, is_json: bool) -> Iterator[dict[str, object]]:
+    """Yield a document to fill. With `is_json`, print it after the block, and send the block's text to standard error."""
+    document: dict[str, object] = {}
+    with redirect_stdout(sys.stderr if is_json else sys.stdout):
+        yield document
+    echo_response(document, [], is_json=is_json)
 
 
 def restrict_output_file() -> bool:

@@ -78,18 +78,17 @@ class Report:
             try:
                 yield
             finally:
-                summary = msgspec.structs.asdict(self.progress)
-                del summary["failures"]
-                more = {
-                    "updated": self.updated,
-                    "verified": self.verified,
-                    "size_only": self.size_only,
-                    "differences": dict(self.differences),
-                }
-                self._write({"type": "summary", **summary, **more, "warnings": self.warnings})
+                self._write({"type": "summary", **self.summary()})
                 file.flush()
                 self._file = None
                 unfinished.replace(self._path)
+
+    def summary(self) -> dict[str, object]:
+        """Return the counters of the last pass."""
+        counters = msgspec.structs.asdict(self.progress)
+        del counters["failures"]
+        counters.update(updated=self.updated, verified=self.verified, size_only=self.size_only)
+        return counters | {"differences": dict(self.differences), "warnings": self.warnings}
 
     def fail(
         self,

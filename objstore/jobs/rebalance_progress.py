@@ -78,7 +78,7 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
     """Explain why the unfinished rebalance to a ring makes no progress. Return an empty string if nothing blocks it. Pure."""
     if not throttle:
-        return "the rebalance is paused. Resume it with `objstore-node cluster throttle 50`."
+        return "the rebalance is paused. Resume it with `objstore-node cluster resume`."
     if progress is None or progress.ring_version != ring_version or not progress.waiting:
         return ""
     if progress.lost == progress.waiting:

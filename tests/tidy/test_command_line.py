@@ -52,7 +52,14 @@ REPLACED_FLAGS = {
     "--dry-run": "--trial --preview --simulate",
 }
 IRREVERSIBLE = {
-    *("account remove", "account remove-key", "key remove", "policy remove", "user remove"),
+    *(
+        "account remove",
+        "account remove-key",
+        "bucket remove",
+        "key remove",
+        "policy remove",
+        "user remove",
+    ),
     *(
         "cluster control-store load",
         "cluster finalize",

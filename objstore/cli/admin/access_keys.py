@@ -8,7 +8,7 @@ import click
 
 from objstore.cli.errors import RequestError
 from objstore.cli.options import option_group
-from objstore.cli.output import echo
+from objstore.cli.output import echo, echo_response
 from objstore.config.text import decode, plain
 
 if TYPE_CHECKING:
@@ -69,23 +69,28 @@ def _read_secret(file: BinaryIO) -> str:
         raise click.BadParameter(str(error), param_hint="--secret-key-file") from error
 
 
-async def create_key(client: AdminClient, user_name: str, chosen: dict[str, str]) -> None:
+async def create_key(
+    client: AdminClient, user_name: str, chosen: dict[str, str], *, is_json: bool
+) -> None:
     """Create an access key for a user and print it. A chosen secret is not printed."""
     created = await client("iam", "CreateAccessKey", UserName=user_name, **chosen)
-    if not chosen:
-        print_key(created)
-        return
     access_key = created.findtext(".//AccessKeyId", "")
-    if access_key != chosen["AccessKeyId"]:  # an older server ignores the parameters
+    if chosen and access_key != chosen["AccessKeyId"]:  # an older server ignores the parameters
         await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
         raise RequestError(
             "NotImplemented",
             "This server version does not accept chosen credentials. Upgrade it, or omit --access-key and the secret key.",
         )
-    echo(f"Access key    {access_key}")
+    print_key(created, {"user": user_name}, is_json=is_json, is_chosen=bool(chosen))
 
 
-def print_key(created: Element) -> None:
-    echo(f"Access key    {created.findtext('.//AccessKeyId')}")
-    echo(f"Secret key    {created.findtext('.//SecretAccessKey')}")
-    echo("Save the secret key now. It is not shown again.", err=True)
+def print_key(
+    created: Element, owner: dict[str, str], *, is_json: bool, is_chosen: bool = False
+) -> None:
+    key = {"access_key": created.findtext(".//AccessKeyId")}
+    if not is_chosen:
+        key["secret_key"] = created.findtext(".//SecretAccessKey")
+    lines = [f"{name.replace('_', ' ').capitalize()}    {value}" for name, value in key.items()]
+    echo_response(owner | key, lines, is_json=is_json)
+    if not is_chosen:
+        echo("Save the secret key now. It is not shown again.", err=True)

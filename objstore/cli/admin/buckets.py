@@ -10,8 +10,9 @@ import click
 
 from objstore.cli.admin.access_keys import print_key
 from objstore.cli.admin.command import admin_command
-from objstore.cli.options import option_group
-from objstore.cli.output import echo, echo_json
+from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.options import Parsed, option_group
+from objstore.cli.output import echo_json, echo_response
 from objstore.config.quantities import parse_size
 
 if TYPE_CHECKING:
@@ -34,9 +35,9 @@ def bucket() -> None:
 
 
 @admin_command(bucket, "list", "List buckets.", "  objstore-node bucket list", reads=True)
-async def list_buckets(client: AdminClient) -> None:
-    for name in await client.bucket_names():
-        echo(name)
+async def list_buckets(client: AdminClient, *, is_json: bool) -> None:
+    names = await client.bucket_names()
+    echo_response({"buckets": [{"name": name} for name in names]}, names, is_json=is_json)
 
 
 @admin_command(bucket, "add", "Create a bucket.", "  objstore-node bucket add photos")
@@ -47,7 +48,9 @@ async def add_bucket(client: AdminClient, name: str) -> None:
 
 @admin_command(bucket, "remove", "Delete an empty bucket.", "  objstore-node bucket remove photos")
 @click.argument("name")
+@yes_option
 async def remove_bucket(client: AdminClient, name: str) -> None:
+    confirm(f"This deletes the bucket {name} with its policy, settings and unfinished uploads.")
     await client.bucket("DELETE", name)
 
 
@@ -62,7 +65,9 @@ async def remove_bucket(client: AdminClient, name: str) -> None:
 @click.argument("name")
 @click.argument("file", required=False, type=click.File("rb"))
 @click.option("--remove", "removes", is_flag=True, help="Delete the bucket policy.")
-async def bucket_policy(client: AdminClient, name: str, file: Any, *, removes: bool) -> None:
+async def bucket_policy(
+    client: AdminClient, name: str, file: Any, *, removes: bool, is_json: bool
+) -> None:
     from objstore.cli.admin.policies import send_policy  # noqa: PLC0415
 
     if file is not None and removes:
@@ -73,6 +78,18 @@ async def bucket_policy(client: AdminClient, name: str, file: Any, *, removes: b
         await client.bucket("DELETE", name, "policy")
     else:
         echo_json((await client.bucket("GET", name, "policy")).decode())
+        return
+    echo_response({"ok": True}, [], is_json=is_json)
+
+
+def _limit(text: str, parse: Callable[[str], int]) -> int | str:
+    return "" if text.lower() == "none" else parse(text)
+
+
+def _count(text: str) -> int:
+    if re.fullmatch(r"\s*\+?\d[\d_]{0,30}\s*", text) is None:
+        raise ValueError("is not a number of objects, or 'none'")
+    return int(text)
 
 
 def _only_shows(given: Mapping[str, Any]) -> bool:
@@ -83,14 +100,14 @@ _quota_options: Final = option_group(
     click.option(
         "--bytes",
         "bytes_max",
-        metavar="SIZE",
+        type=Parsed("SIZE", lambda text: _limit(text, parse_size)),
         help="Maximum total size, counting all versions and incomplete multipart uploads, or 'none'. "
         "Does not change the object limit.",
     ),
     click.option(
         "--objects",
         "objects_max",
-        metavar="COUNT",
+        type=Parsed("COUNT", lambda text: _limit(text, _count)),
         help="Maximum number of objects, counting all versions, or 'none'. Does not change the size limit.",
     ),
     click.option("--remove", "removes", is_flag=True, help="Remove both limits."),
@@ -108,9 +125,7 @@ _quota_options: Final = option_group(
 )
 @click.argument("name")
 @_quota_options
-async def bucket_quota(
-    client: AdminClient, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
-) -> None:
+async def bucket_quota(client: AdminClient, /, name: str, *, is_json: bool, **given: Any) -> None:
 
     async def read() -> dict[str, str]:
         return dict(
@@ -122,7 +137,7 @@ async def bucket_quota(
         document = f"<QuotaConfiguration>{elements}</QuotaConfiguration>"
         await client.bucket("PUT", name, "quota", document.encode())
 
-    await update_quota(read, write, bytes_max, objects_max, removes=removes)
+    await update_quota(read, write, is_json=is_json, **given)
 
 
 @click.group(short_help="Manage accounts (tenants).")
@@ -145,8 +160,10 @@ def account() -> None:
     "  objstore-node account add newspaper",
 )
 @click.argument("name")
-async def add_account(client: AdminClient, name: str) -> None:
-    print_key(await client("iam", "CreateAccount", AccountName=name))
+async def add_account(client: AdminClient, name: str, *, is_json: bool) -> None:
+    print_key(
+        await client("iam", "CreateAccount", AccountName=name), {"account": name}, is_json=is_json
+    )
 
 
 @admin_command(
@@ -156,17 +173,23 @@ async def add_account(client: AdminClient, name: str) -> None:
     "  objstore-node account list",
     reads=True,
 )
-async def list_accounts(client: AdminClient) -> None:
+async def list_accounts(client: AdminClient, *, is_json: bool) -> None:
+    accounts, lines = [], []
     for found in await client.members("ListAccounts", "Accounts"):
-        keys = " ".join(item.text or "" for item in found.iterfind("AccessKeyIds/member"))
-        echo(f"{found.findtext('Name', ''):<20} {found.findtext('Id')}  {keys}")
+        name, account_id = found.findtext("Name", ""), found.findtext("Id")
+        keys = [item.text or "" for item in found.iterfind("AccessKeyIds/member")]
+        accounts.append({"name": name, "id": account_id, "access_keys": keys})
+        lines.append(f"{name:<20} {account_id}  {' '.join(keys)}")
+    echo_response({"accounts": accounts}, lines, is_json=is_json)
 
 
 @admin_command(
     account, "remove", "Delete an empty account.", "  objstore-node account remove newspaper"
 )
 @click.argument("name")
+@yes_option
 async def remove_account(client: AdminClient, name: str) -> None:
+    confirm(f"This deletes the account {name} and its root access keys.")
     await client("iam", "DeleteAccount", AccountName=name)
 
 
@@ -177,8 +200,12 @@ async def remove_account(client: AdminClient, name: str) -> None:
     "  objstore-node account add-key newspaper",
 )
 @click.argument("name")
-async def add_account_key(client: AdminClient, name: str) -> None:
-    print_key(await client("iam", "CreateAccountKey", AccountName=name))
+async def add_account_key(client: AdminClient, name: str, *, is_json: bool) -> None:
+    print_key(
+        await client("iam", "CreateAccountKey", AccountName=name),
+        {"account": name},
+        is_json=is_json,
+    )
 
 
 @admin_command(
@@ -189,7 +216,9 @@ async def add_account_key(client: AdminClient, name: str) -> None:
 )
 @click.argument("name")
 @click.argument("access_key", metavar="KEY")
+@yes_option
 async def remove_account_key(client: AdminClient, name: str, access_key: str) -> None:
+    confirm(f"This deletes the access key {access_key}. Clients that use it stop working.")
     await client("iam", "DeleteAccountKey", AccountName=name, AccessKeyId=access_key)
 
 
@@ -202,9 +231,7 @@ async def remove_account_key(client: AdminClient, name: str, access_key: str) ->
 )
 @click.argument("name")
 @_quota_options
-async def account_quota(
-    client: AdminClient, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
-) -> None:
+async def account_quota(client: AdminClient, /, name: str, *, is_json: bool, **given: Any) -> None:
 
     async def read() -> dict[str, str]:
         response = await client("iam", "GetAccountQuota", AccountName=name)
@@ -213,39 +240,35 @@ async def account_quota(
     async def write(limits: dict[str, str]) -> None:
         await client("iam", "PutAccountQuota", AccountName=name, **limits)
 
-    await update_quota(read, write, bytes_max, objects_max, removes=removes)
+    await update_quota(read, write, is_json=is_json, **given)
 
 
 async def update_quota(
     read: Callable[[], Awaitable[dict[str, str]]],
     write: Callable[[dict[str, str]], Awaitable[None]],
-    size: str | None,
-    count: str | None,
     *,
+    bytes_max: int | str | None,
+    objects_max: int | str | None,
     removes: bool,
+    is_json: bool,
 ) -> None:
     """Change the given limits and print the usage. The server replaces both at once, so the other is resent unless `removes`."""
-    given = zip(_LIMITS, (size, count), strict=True)
-    changes = {name: _parse_limit(name, text) for name, text in given if text is not None}
+    given = zip(_LIMITS, (bytes_max, objects_max), strict=True)
+    changes = {name: str(limit) for name, limit in given if limit is not None}
     if changes or removes:
         limits = ({} if removes else await read()) | changes
         await write({name: limits[name] for name in _LIMITS if limits.get(name)})
     shown = await read()
-    for name in _LIMITS:
-        echo(f"{name:<8} {shown[f'Used{name}']} of {shown.get(name, 'no limit')}")
+    lines = [
+        f"{name:<8} {shown[f'Used{name}']} of {shown.get(name, 'no limit')}" for name in _LIMITS
+    ]
     if size := shown.get("SnapshotBytes"):
-        echo(f"Snapshots retain {size} bytes of deleted and overwritten objects.")
+        lines.append(f"Snapshots retain {size} bytes of deleted and overwritten objects.")
     if size := shown.get("SharedBytes"):
-        echo(f"Renamed and restored objects add nothing: their {size} bytes count once.")
-
-
-def _parse_limit(name: str, text: str) -> str:
-    """Return a limit in decimal digits, or an empty string for `none`."""
-    if text.lower() == "none":
-        return ""
-    try:
-        if name == "Bytes":
-            return str(parse_size(text))
-        return str(click.IntRange(0).convert(int(text), None, None))
-    except (ValueError, click.BadParameter) as error:
-        raise click.BadParameter(str(error), param_hint=f"--{name.lower()}") from error
+        lines.append(f"Renamed and restored objects add nothing: their {size} bytes count once.")
+    numbers = {
+        f"{name.lower()}_max": int(shown[name]) if name in shown else None for name in _LIMITS
+    }
+    for name in ("UsedBytes", "UsedObjects", "SnapshotBytes", "SharedBytes"):
+        numbers[re.sub(r"\B(?=[A-Z])", "_", name).lower()] = int(shown.get(name, 0))
+    echo_response(numbers, lines, is_json=is_json)

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote
 
 import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options
 from objstore.cli.admin.command import admin_command
-from objstore.cli.options import hidden_alias
-from objstore.cli.output import echo
+from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.options import hidden_alias, option_group
+from objstore.cli.output import echo, echo_json, echo_response
 
 if TYPE_CHECKING:
+    from xml.etree.ElementTree import Element
+
     from objstore.cli.admin.client import AdminClient
 
 __all__ = ["access", "key", "policy", "user"]
@@ -48,7 +52,7 @@ def policy() -> None:
     \b
     Examples:
       objstore-node policy list
-      objstore-node policy attach backup readonly
+      objstore-node policy attach readonly --user backup
     """  # noqa: D301 - what click reads
 
 
@@ -66,7 +70,9 @@ def access() -> None:
 @admin_command(
     user,
     "add",
-    "Create a user with an access key.\n\nA generated secret key is shown only once.",
+    "Create a user with an access key.\n\nA generated secret key is shown only once. "
+    "With --json, the keys are `access_key` and `secret_key`.",
+    "  objstore-node user add app --bucket photos --json\n"
     "  objstore-node user add backup --policy readwrite\n"
     "  objstore-node user add app --access-key app --secret-key-file secret.txt",
 )
@@ -78,12 +84,33 @@ def access() -> None:
     metavar="NAME",
     help="Name or ARN of a policy to attach (repeatable).",
 )
+@click.option(
+    "--bucket",
+    "buckets",
+    multiple=True,
+    metavar="NAME",
+    help="Allow listing, reading, writing and deleting the objects of this bucket (repeatable).",
+)
+@click.option("--read-only", is_flag=True, help="With --bucket, allow only listing and reading.")
 @key_options
 async def add_user(
-    client: AdminClient, /, name: str, policies: tuple[str, ...], **credentials: Any
+    client: AdminClient,
+    /,
+    *,
+    name: str,
+    policies: tuple[str, ...],
+    buckets: tuple[str, ...],
+    read_only: bool,
+    is_json: bool,
+    **credentials: Any,
 ) -> None:
-    from objstore.cli.admin.policies import all_policies, resolve  # noqa: PLC0415
+    from objstore.cli.admin.policies import all_policies, bucket_access, resolve  # noqa: PLC0415
 
+    if read_only and not buckets:
+        raise click.UsageError(
+            "--read-only needs --bucket. For all buckets, use --policy readonly."
+        )
+    inline = bucket_access(buckets, may_write=not read_only)
     chosen = chosen_key(**credentials)
     known = await all_policies(client) if policies else []
     arns = [resolve(one, known) for one in policies]
@@ -91,7 +118,15 @@ async def add_user(
     try:
         for arn in arns:
             await client("iam", "AttachUserPolicy", UserName=name, PolicyArn=arn)
-        await create_key(client, name, chosen)
+        if buckets:
+            await client(
+                "iam",
+                "PutUserPolicy",
+                UserName=name,
+                PolicyName="bucket-access",
+                PolicyDocument=inline,
+            )
+        await create_key(client, name, chosen, is_json=is_json)
     except Exception:
         await _delete_user(client, name)  # all or nothing, so that the corrected command works
         raise
@@ -100,17 +135,32 @@ async def add_user(
 @admin_command(
     user, "list", "List users and their policies.", "  objstore-node user list", reads=True
 )
-async def list_users(client: AdminClient) -> None:
+async def list_users(client: AdminClient, *, is_json: bool) -> None:
     from objstore.cli.admin import policies  # noqa: PLC0415
 
+    users, lines = [], []
     for found in await client.members("ListUsers", "Users"):
         name = found.findtext("UserName", "")
-        labels = list(map(policies.label, await policies.attached_policies(client, name)))
-        for member in await client.members("ListUserPolicies", "PolicyNames", UserName=name):
-            inline = member.text or ""
+        arns = await policies.attached_policies(client, name)
+        inlines = [
+            one.text or ""
+            for one in await client.members("ListUserPolicies", "PolicyNames", UserName=name)
+        ]
+        labels = list(map(policies.label, arns))
+        for inline in inlines:
             is_ambiguous = inline in labels or policies.built_in_named(inline)
             labels.append(f"{inline} (inline)" if is_ambiguous else inline)
-        echo(f"{name:<20} {', '.join(labels) or 'no policy'}")
+        users.append(
+            _fields(found, name="UserName", arn="Arn")
+            | {"policies": arns, "inline_policies": inlines}
+        )
+        lines.append(f"{name:<20} {', '.join(labels) or 'no policy'}")
+    echo_response({"users": users}, lines, is_json=is_json)
+
+
+def _fields(element: Element, **tags: str) -> dict[str, str]:
+    """Return the texts of an element's children, under their keys in JSON output."""
+    return {key: element.findtext(tag, "") for key, tag in tags.items()}
 
 
 @admin_command(
@@ -120,7 +170,9 @@ async def list_users(client: AdminClient) -> None:
     "  objstore-node user remove backup",
 )
 @click.argument("name")
+@yes_option
 async def remove_user(client: AdminClient, name: str) -> None:
+    confirm(f"This deletes the user {name} and all of the user's access keys.")
     await _delete_user(client, name)
 
 
@@ -145,18 +197,23 @@ async def _delete_user(client: AdminClient, name: str) -> None:
 )
 @click.argument("user_name", metavar="USER")
 @key_options
-async def add_key(client: AdminClient, /, user_name: str, **credentials: Any) -> None:
-    await create_key(client, user_name, chosen_key(**credentials))
+async def add_key(
+    client: AdminClient, /, user_name: str, *, is_json: bool, **credentials: Any
+) -> None:
+    await create_key(client, user_name, chosen_key(**credentials), is_json=is_json)
 
 
 @admin_command(
     key, "list", "List a user's access keys.", "  objstore-node key list backup", reads=True
 )
 @click.argument("user_name", metavar="USER")
-async def list_keys(client: AdminClient, user_name: str) -> None:
-    for found in await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name):
-        parts = [found.findtext(name, "") for name in ("AccessKeyId", "Status", "CreateDate")]
-        echo("  ".join(parts))
+async def list_keys(client: AdminClient, user_name: str, *, is_json: bool) -> None:
+    found = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name)
+    keys = [
+        _fields(one, access_key="AccessKeyId", status="Status", created="CreateDate")
+        for one in found
+    ]
+    echo_response({"keys": keys}, ("  ".join(one.values()) for one in keys), is_json=is_json)
 
 
 @admin_command(
@@ -167,14 +224,76 @@ async def list_keys(client: AdminClient, user_name: str) -> None:
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("access_key", metavar="KEY")
+@yes_option
 async def remove_key(client: AdminClient, user_name: str, access_key: str) -> None:
+    confirm(f"This deletes the access key {access_key}. Clients that use it stop working.")
     await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
 
 
 @admin_command(policy, "list", "List all policies.", "  objstore-node policy list", reads=True)
-async def list_policies(client: AdminClient) -> None:
-    for found in await client.members("ListPolicies", "Policies"):
-        echo(f"{found.findtext('PolicyName', ''):<24} {found.findtext('Arn')}")
+async def list_policies(client: AdminClient, *, is_json: bool) -> None:
+    found = [
+        _fields(one, name="PolicyName", arn="Arn")
+        for one in await client.members("ListPolicies", "Policies")
+    ]
+    echo_response(
+        {"policies": found}, (f"{one['name']:<24} {one['arn']}" for one in found), is_json=is_json
+    )
+
+
+_inline_option: Final = click.option(
+    "--user", "user_name", metavar="USER", help="POLICY is an inline policy of this user."
+)
+
+
+@admin_command(
+    policy,
+    "show",
+    "Print a policy's JSON document.",
+    "  objstore-node policy show readonly\n  objstore-node policy show bucket-access --user app",
+    reads=True,
+)
+@click.argument("name", metavar="POLICY")
+@_inline_option
+async def show_policy(
+    client: AdminClient, name: str, user_name: str | None, *, is_json: bool
+) -> None:
+    from objstore.cli.admin.policies import find_arn  # noqa: PLC0415
+
+    del is_json  # The document is JSON anyway.
+    if user_name is None:
+        arn = await find_arn(client, name)
+        version = (await client("iam", "GetPolicy", PolicyArn=arn)).findtext(
+            ".//DefaultVersionId", ""
+        )
+        text = (await client("iam", "GetPolicyVersion", PolicyArn=arn, VersionId=version)).findtext(
+            ".//Document", ""
+        )
+    else:
+        text = (await client("iam", "GetUserPolicy", UserName=user_name, PolicyName=name)).findtext(
+            ".//PolicyDocument", ""
+        )
+    echo_json(unquote(text))
+
+
+@admin_command(
+    policy,
+    "remove",
+    "Delete a policy with all its versions.\n\nDetach it first. Built-in policies cannot be deleted.",
+    "  objstore-node policy remove photos",
+)
+@click.argument("name", metavar="POLICY")
+@_inline_option
+@yes_option
+async def remove_policy(client: AdminClient, name: str, user_name: str | None) -> None:
+    from objstore.cli.admin.policies import delete_policy, find_arn  # noqa: PLC0415
+
+    arn = None if user_name is not None else await find_arn(client, name)
+    confirm(f"This deletes the policy {name}.")
+    if arn is None:
+        await client("iam", "DeleteUserPolicy", UserName=user_name or "", PolicyName=name)
+    else:
+        await delete_policy(client, arn)
 
 
 @admin_command(
@@ -195,15 +314,32 @@ async def add_policy(client: AdminClient, name: str, file: Any) -> None:
         echo(f"Note: {built_in} has the same name. Attach either one by its ARN.", err=True)
 
 
-@admin_command(
-    policy, "attach", "Attach a policy to a user.", "  objstore-node policy attach backup readonly"
+_attachment: Final = option_group(
+    click.argument("first", metavar="POLICY"),
+    click.argument("second", metavar="--user USER", required=False),
+    click.option("--user", "user_name", metavar="USER", help="The user."),
 )
-@click.argument("user_name", metavar="USER")
-@click.argument("name", metavar="POLICY")
-async def attach_policy(client: AdminClient, user_name: str, name: str) -> None:
-    from objstore.cli.admin.policies import all_policies, resolve  # noqa: PLC0415
 
-    arn = resolve(name, await all_policies(client))
+
+def _user_and_policy(first: str, second: str | None, user_name: str | None) -> tuple[str, str]:
+    """Accept `POLICY --user USER`, and the released form `USER POLICY`."""
+    if (second is None) == (user_name is None):
+        raise click.UsageError("Name one policy, and the user with --user.")
+    return (user_name or "", first) if second is None else (first, second)
+
+
+@admin_command(
+    policy,
+    "attach",
+    "Attach a policy to a user.",
+    "  objstore-node policy attach readonly --user backup",
+)
+@_attachment
+async def attach_policy(client: AdminClient, /, **given: Any) -> None:
+    from objstore.cli.admin.policies import find_arn  # noqa: PLC0415
+
+    user_name, name = _user_and_policy(**given)
+    arn = await find_arn(client, name)
     await client("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
 
 
@@ -211,13 +347,13 @@ async def attach_policy(client: AdminClient, user_name: str, name: str) -> None:
     policy,
     "detach",
     "Detach a policy from a user.",
-    "  objstore-node policy detach backup readonly",
+    "  objstore-node policy detach readonly --user backup",
 )
-@click.argument("user_name", metavar="USER")
-@click.argument("name", metavar="POLICY")
-async def detach_policy(client: AdminClient, user_name: str, name: str) -> None:
+@_attachment
+async def detach_policy(client: AdminClient, /, **given: Any) -> None:
     from objstore.cli.admin.policies import attached_policies, resolve  # noqa: PLC0415
 
+    user_name, name = _user_and_policy(**given)
     attached = await attached_policies(client, user_name)
     arn = resolve(name, attached, missing=f"is not attached to user {user_name}")
     await client("iam", "DetachUserPolicy", UserName=user_name, PolicyArn=arn)
@@ -239,7 +375,9 @@ async def detach_policy(client: AdminClient, user_name: str, name: str) -> None:
 )
 @click.option("--action", required=True, metavar="ACTION", help="IAM action, such as s3:GetObject.")
 @click.argument("resource", metavar="BUCKET[/KEY]")
-async def explain(client: AdminClient, user_name: str, action: str, resource: str) -> int:
+async def explain(
+    client: AdminClient, user_name: str, action: str, resource: str, *, is_json: bool
+) -> int:
     identity = await client("sts", "GetCallerIdentity")
     account = identity.findtext(".//Account", "")
     response = await client(
@@ -260,7 +398,8 @@ async def explain(client: AdminClient, user_name: str, action: str, resource: st
     )
     if not (is_allowed or kind):
         reason = f"no policy allows it ({reason})"
-    echo(f"{'yes' if is_allowed else 'no'}: {reason}")
+    line = f"{'yes' if is_allowed else 'no'}: {reason}"
+    echo_response({"is_allowed": is_allowed, "reason": reason}, [line], is_json=is_json)
     return 0 if is_allowed else 1
 
 
@@ -271,17 +410,23 @@ async def explain(client: AdminClient, user_name: str, action: str, resource: st
     "  objstore-node access denied",
     reads=True,
 )
-async def denied(client: AdminClient) -> None:
+async def denied(client: AdminClient, *, is_json: bool) -> None:
     found = await client.members("ListRefusedRequests", "RefusedRequests")
-    for one in found:
-        echo("  ".join(one.findtext(name, "") for name in _DENIAL_FIELDS))
+    rows = [
+        _fields(
+            one,
+            time="LastRefused",
+            request_id="RequestId",
+            principal="PrincipalArn",
+            action="ActionName",
+            resource="ResourceArn",
+            reason="Reason",
+        )
+        for one in found
+    ]
+    echo_response({"requests": rows}, ("  ".join(row.values()) for row in rows), is_json=is_json)
     if not found:
         echo("No requests have been denied since the server started.", err=True)
 
 
 access.add_command(hidden_alias(denied, "refused"))
-
-_DENIAL_FIELDS: Final = (
-    *("LastRefused", "RequestId", "PrincipalArn", "ActionName", "ResourceArn"),
-    "Reason",
-)

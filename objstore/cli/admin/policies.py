@@ -5,6 +5,7 @@ An account's own policy may have the same name as a built-in one.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import BinaryIO, Final
@@ -14,15 +15,72 @@ from objstore.cli.errors import RequestError
 from objstore.config.text import decode, name_odd_character, plain
 from objstore.iam.builtin_policies import READY_MADE
 
-__all__ = ["all_policies", "attached_policies", "built_in_named", "label", "resolve", "send_policy"]
+__all__ = [
+    "all_policies",
+    "attached_policies",
+    "bucket_access",
+    "built_in_named",
+    "delete_policy",
+    "find_arn",
+    "label",
+    "resolve",
+    "send_policy",
+]
 
 _FILE_BYTES_MAX: Final = 1024 * 1024
+_BUCKET_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]+[a-z0-9]")
+_READING: Final = (
+    *("s3:ListBucket", "s3:ListBucketVersions", "s3:GetBucketLocation", "s3:GetBucketVersioning"),
+    *("s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectTagging", "s3:GetObjectAttributes"),
+)
+_WRITING: Final = (
+    *("s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject", "s3:AbortMultipartUpload"),
+    *("s3:ListMultipartUploadParts", "s3:ListBucketMultipartUploads"),
+)
 _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
 
 async def all_policies(client: AdminClient) -> list[str]:
     """Return the ARNs of the built-in policies and of the account's own."""
     return [one.findtext("Arn", "") for one in await client.members("ListPolicies", "Policies")]
+
+
+async def find_arn(client: AdminClient, text: str) -> str:
+    """Return the ARN of the policy that a name means. An ARN needs no permission to list policies."""
+    return text if text.startswith("arn:") else resolve(text, await all_policies(client))
+
+
+async def delete_policy(client: AdminClient, arn: str) -> None:
+    """Delete a policy. Its other versions are deleted only if they are the last obstacle."""
+    if arn in READY_MADE:
+        raise RequestError(
+            "InvalidInput", f"{_name(arn)} is a built-in policy, which cannot be deleted."
+        )
+    try:
+        await client("iam", "DeletePolicy", PolicyArn=arn)
+    except RequestError as error:
+        if "more than one version" not in str(error):
+            raise
+        for one in await client.members("ListPolicyVersions", "Versions", PolicyArn=arn):
+            if one.findtext("IsDefaultVersion") != "true":
+                await client(
+                    "iam",
+                    "DeletePolicyVersion",
+                    PolicyArn=arn,
+                    VersionId=one.findtext("VersionId", ""),
+                )
+        await client("iam", "DeletePolicy", PolicyArn=arn)
+
+
+def bucket_access(buckets: Sequence[str], *, may_write: bool) -> str:
+    """Return a policy for the objects of some buckets. It cannot change their settings or delete versions."""
+    for name in buckets:
+        if _BUCKET_NAME.fullmatch(name) is None:
+            raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
+    actions = _READING + _WRITING if may_write else _READING
+    resources = [f"arn:aws:s3:::{name}{keys}" for name in buckets for keys in ("", "/*")]
+    statement = {"Effect": "Allow", "Action": actions, "Resource": resources}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
 
 
 async def attached_policies(client: AdminClient, user: str) -> list[str]:

@@ -11,13 +11,14 @@ import click
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
+from objstore.cli.output import echo, echo_json
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
 from objstore.model.names import PartitionId
 from objstore.rpc.client import Client
 
-__all__ = ["check_cluster", "json_of"]
+__all__ = ["check_cluster", "json_of", "print_check"]
 
 
 def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> StoreCheck:
@@ -60,6 +61,15 @@ def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlic
     result.superseded += seen.superseded
 
 
+def print_check(result: StoreCheck, *, is_json: bool) -> int:
+    """Print the result of `check` or `cluster check`, and return the exit code."""
+    if is_json:
+        echo_json(json_of(result))
+    for line in [] if is_json else result.lines():
+        echo(line)
+    return 0 if result.is_whole else 1
+
+
 def json_of(result: StoreCheck) -> str:
     told = {
         "is_whole": result.is_whole,
@@ -80,5 +90,7 @@ def json_of(result: StoreCheck) -> str:
         "unreadable": result.unreadable,
         "unreadable_count": len(result.unreadable) + result.more_unreadable,
         "superseded": result.superseded,
+        "problems": [*result.database_problems, *result.unfinished, *result.key_problems],
+        "unwritten_count": result.unwritten,
     }
     return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()

@@ -11,9 +11,10 @@ from typing import Literal
 
 import click
 
+from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import print_failure, print_startup_error
 from objstore.cli.options import PATH, config_option, duration, hidden_alias, json_option
-from objstore.cli.output import echo, echo_json, restrict_output_file
+from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -131,11 +132,17 @@ also limits it on an idle cluster. A higher value replaces the 16%, so 100 is al
 Example:
   objstore-node cluster throttle 10
 """
-_HELP_OF_PAUSE = """Pause the rebalance after the objects in flight. `cluster throttle 50` resumes it.
+_HELP_OF_PAUSE = """Pause the rebalance after the objects in flight. `cluster resume` continues it.
 
 \b
 Example:
   objstore-node cluster pause
+"""
+_HELP_OF_RESUME = """Continue a paused rebalance, at the default throttle of 50. If it is not paused, its throttle stays.
+
+\b
+Example:
+  objstore-node cluster resume
 """
 _Command = Callable[..., int]
 _HELP_OF_BACKUP = """Back up the control store to FILE: buckets, users, keys, settings, drives and rings.
@@ -165,9 +172,9 @@ _HELP_OF_RECOVER = """Restore service after etcd or the catalog has permanently 
 
 Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and list each with --without.
 
-The command prints its plan and what may be missing, and then acts without asking. It rebuilds etcd from the newest copy on any
-node. Each metadata partition without a majority continues from its most advanced surviving replica; the lost nodes are then
-removed, and can return only with empty directories. An interrupted recovery can be repeated.
+The command prints its plan and what may be missing, and asks before it acts if it runs on a terminal. It rebuilds etcd from the
+newest copy on any node. Each metadata partition without a majority continues from its most advanced surviving replica;
+the lost nodes are then removed, and can return only with empty directories. An interrupted recovery can be repeated.
 
 Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.
 
@@ -235,16 +242,23 @@ def cluster() -> None:
 
 
 @cluster.command(help=_HELP_OF_GENERATION, short_help="Generate the cluster secret.")
-def secret() -> None:
+@json_option
+def secret(*, is_json: bool) -> None:
     from objstore.cluster.peers.secret import new_secret  # noqa: PLC0415 - see the module docstring
 
     restrict_output_file()
-    click.echo(new_secret(os.urandom(32)).text)
+    text = new_secret(os.urandom(32)).text
+    echo_response({"secret": text}, [text], is_json=is_json)
 
 
 @cluster.command(help=_HELP_OF_STATUS, short_help="Show the nodes and their problems.")
+@click.option(
+    "--strict",
+    is_flag=True,
+    help="Also exit with 1 if objects are unrecoverable, as `status` does.",
+)
 @node_options
-def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+def status(config: Path | None, *, is_json: bool, strict: bool, **given: str | None) -> int:
     from objstore.cli.cluster.status import ask_for_status  # noqa: PLC0415
 
     try:
@@ -255,7 +269,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
         echo(line)
-    return 0 if found.is_healthy() else 1
+    return 0 if found.is_healthy() and not (strict and found.loss) else 1
 
 
 @cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")
@@ -292,17 +306,13 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
 @cluster.command(help=_HELP_OF_CHECK, short_help="Verify all metadata and data.")
 @node_options
 def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
-    from objstore.cli.cluster.check import check_cluster, json_of  # noqa: PLC0415
+    from objstore.cli.cluster.check import check_cluster, print_check  # noqa: PLC0415
 
     try:
         result = check_cluster(given, os.environ, config)
     except StartupError as error:
         return print_startup_error(error, "objstore-node cluster check could not run:")
-    if is_json:
-        echo_json(json_of(result))
-    for line in [] if is_json else result.lines():
-        echo(line)
-    return 0 if result.is_whole else 1
+    return print_check(result, is_json=is_json)
 
 
 def _change(
@@ -347,8 +357,10 @@ def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None)
 
 @cluster.command(help=_HELP_OF_REMOVE, short_help="Remove a stopped or broken node.")
 @click.argument("node")
+@yes_option
 @node_options
 def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
+    confirm(f"The cluster stops using the data on {node}, and rebuilds it from the other nodes.")
     return _change(config, given, is_json=is_json, drain=node, is_gone=True)
 
 
@@ -363,6 +375,19 @@ def throttle(config: Path | None, *, is_json: bool, percent: int, **given: str |
 @node_options
 def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
+
+
+@cluster.command(help=_HELP_OF_RESUME, short_help="Continue a paused rebalance.")
+@node_options
+def resume(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+    from objstore.cli.cluster.changes import ask_for_change  # noqa: PLC0415
+    from objstore.jobs.heal_throttle import THROTTLE_DEFAULT  # noqa: PLC0415
+
+    try:
+        _, outlook = ask_for_change(given, os.environ, config, {"is_trial": True})
+    except StartupError as error:
+        return print_startup_error(error, "Nothing was changed:")
+    return _change(config, given, is_json=is_json, pace=outlook.pace or THROTTLE_DEFAULT)
 
 
 @cluster.group("control-store", short_help="Save or load the control store, without objects.")
@@ -400,9 +425,13 @@ def save(config: Path | None, *, file: Path, is_json: bool, **given: str | None)
 @json_option
 @click.argument("file", type=PATH)
 @click.argument("directory", metavar="DIR", type=PATH)
+@yes_option
 def load(*, file: Path, directory: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 
+    confirm(
+        f"This replaces the control store in {directory}. Changes made after {file} was saved are lost."
+    )
     try:
         saved = saving.restore_copy(file, directory)
     except StartupError as error:
@@ -424,6 +453,7 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
     "--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node (repeatable)."
 )
 @click.option("--dry-run", is_flag=True, help="Print the plan and what may be missing, and stop.")
+@yes_option
 @node_options
 def recover(
     config: Path | None,
@@ -436,14 +466,16 @@ def recover(
     import msgspec  # noqa: PLC0415 - keeps --help fast
 
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
-    from objstore.cli.cluster.recover import result_lines, run_recovery  # noqa: PLC0415
+    from objstore.cli.cluster.recover import result_lines, run_recovery, show_plan  # noqa: PLC0415
     from objstore.membership.cluster_recovery import RecoverCommand  # noqa: PLC0415
 
     command, show = RecoverCommand(without, dry_run), partial(click.echo, err=is_json)
+    recovery = partial(run_recovery, command=command, show=show)
     try:
-        report = dial_node(
-            given, os.environ, config, partial(run_recovery, command=command, show=show)
-        )
+        if will_ask() and not dry_run:  # A connection would time out during the question.
+            dial_node(given, os.environ, config, partial(show_plan, command=command, show=show))
+            confirm("A recovery cannot be undone.")
+        report = dial_node(given, os.environ, config, recovery)
     except StartupError as error:
         return print_failure(error, "Nothing was recovered:")
     for line in [msgspec.json.encode(report).decode()] if is_json else result_lines(report):
@@ -457,6 +489,7 @@ def recover(
     type=click.Choice(["mirror", "etcd"]),
     help="The version to keep: `mirror` is from before the rollback, `etcd` was written after it.",
 )
+@yes_option
 @node_options
 def resolve(
     config: Path | None,
@@ -470,6 +503,10 @@ def resolve(
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415 - the same
     from objstore.membership.control_repair import RESOLVE  # noqa: PLC0415 - the same
 
+    if keep is not None:
+        confirm(
+            f"This keeps the {keep} version of each conflicting record, and discards the other."
+        )
     try:
         result = call_node(given, os.environ, config, RESOLVE, keep)
     except StartupError as error:
@@ -495,6 +532,7 @@ def _conflict_lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[
 
 
 @cluster.command(help=_HELP_OF_FINALIZE, short_help="Finish a rolling upgrade (irreversible).")
+@yes_option
 @node_options
 def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     import msgspec  # noqa: PLC0415 - keeps --help fast
@@ -502,6 +540,7 @@ def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
     from objstore.cluster.feature_level import FINALIZE  # noqa: PLC0415
 
+    confirm("Afterwards, older versions can no longer start, so you cannot roll back.")
     try:
         result = call_node(given, os.environ, config, FINALIZE, None)
     except StartupError as error:

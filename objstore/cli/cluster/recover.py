@@ -16,7 +16,7 @@ from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
 
-__all__ = ["plan_lines", "result_lines", "run_recovery"]
+__all__ = ["plan_lines", "result_lines", "run_recovery", "show_plan"]
 
 _STARTING_TRIES: Final = 16
 _STARTING_PAUSE_S: Final = 0.5
@@ -51,6 +51,16 @@ async def run_recovery(
         if line not in stated:
             show(f"Changed since the plan: {line.strip()}")
     return report
+
+
+async def show_plan(node: Client, command: RecoverCommand, show: Callable[[str], None]) -> None:
+    """Show what a recovery would do. An older release has no dry run."""
+    try:
+        show("\n".join(plan_lines(await _plan(node, command))))
+    except Unavailable as error:
+        if not is_unknown_method(error):
+            raise
+        show(_OLDER_RELEASE)
 
 
 async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:

@@ -113,7 +113,7 @@ def test_a_blocked_rebalance_is_reported_with_its_cause(play) -> None:
         assert "cannot move 7 objects or parts: the drive is full" in problem.text
         paused = await handler.carry_out(ChangeRequest(pace=0))
         _, problem = await handler.problems()
-        assert "cluster throttle 50" in problem.text
+        assert "cluster resume" in problem.text
         assert f"WARNING: {problem.text}" in plan_lines(paused)
 
     play(scenario, 4)

@@ -41,7 +41,7 @@ READING = [
     *("replication status kept", "replication verify kept", "tolerance", "tolerance 1 --dry-run"),
     *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
     *("snapshot schedule list box", "snapshot restore box first --dry-run"),
-    *("ldap list", "ldap test"),
+    *("ldap list", "ldap test", "policy show readonly"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
@@ -61,7 +61,7 @@ CHANGING = {
     *("policy detach", "report start", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
     *("user add", "user remove", "job resume", "scrub dismiss", "replication resync"),
-    *("ldap attach", "ldap detach"),
+    *("ldap attach", "ldap detach", "policy remove"),
     *("snapshot add", "snapshot remove", "snapshot schedule set", "snapshot schedule remove"),
 }
 """Commands that have no reading form."""
