@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from objstore.cli.main import cli
+from objstore.cli.main import SECTIONS, cli
 
 __all__ = ["cli_page", "commands"]
 
@@ -19,13 +19,24 @@ _PROGRAM: Final = "objstore-node"
 _OPENING: Final = """\
 # Command-line reference
 
-This page describes every `objstore-node` command; `objstore-node COMMAND --help` prints the same text. In a checkout, run
-`. .venv/bin/activate` first. Invalid arguments give exit code 2. `make docs` generates this page; do not edit it by hand.
+This page describes every `objstore-node` command; `objstore-node COMMAND --help` prints the same text. `make docs` generates it.
+
+## Conventions
+
+- **Output.** Every command except `serve` has `--json`. It prints one document, or one line for each item of a stream. Progress,
+  notes and errors go to standard error. Invalid arguments give exit code 2.
+- **Quantities.** Durations and sizes are written as in the [settings](settings.md), such as `1h30m` and `10GiB`.
+- **Confirmation.** A command with `--yes` can do something irreversible, and asks first on a terminal. If you decline, it exits with 2. It never
+  asks without a terminal, or in a script that you start from one.
+- **Connection.** Admin commands use the running server, or open the data directories if it is stopped. See
+  [credentials](administration.md). The `cluster` commands connect to a node's peer port.
 """
 _SERVERS: Final = frozenset({"serve", "server"})
 """Their options are the settings, which have their own page."""
-_SHARED_MIN: Final = 8
+_SHARED_MIN: Final = 6
 """Options that this many commands share are described once."""
+_CONNECTION: Final = "Uses the running server"
+"""The paragraph of every admin command, which the opening replaces."""
 _SUMMARY_WIDTH: Final = 200
 _CODE: Final = re.compile(r"(`[^`]*`)")
 
@@ -49,15 +60,23 @@ def cli_page() -> str:
     uses = Counter(row for command in visible.values() for row in _option_rows(command).values())
     shared = [row for row, count in uses.items() if count >= _SHARED_MIN]
     index = [
-        f"| [`{name}`](#{name}) | {command.get_short_help_str(_SUMMARY_WIDTH)} |"
-        for name, command in visible.items()
-        if " " not in name
+        f"| {title} | {', '.join(f'[`{name}`](#{name})' for name in names)} |"
+        for title, names in SECTIONS.items()
     ]
-    blocks = [_OPENING.rstrip(), _table("Command", index)]
-    blocks += ["## Common options", _table("Option", shared)]
-    for name, command in visible.items():
-        blocks += _section(name, command, shared)
-    blocks += ["## Former names", "These names from earlier releases still work."]
+    blocks = [
+        _OPENING.rstrip(),
+        _table("Task", index, "Commands"),
+        "## Common options",
+        _table("Option", shared),
+    ]
+    for top in (name for names in SECTIONS.values() for name in names):
+        for name, command in visible.items():
+            if name.split()[0] == top:
+                blocks += _section(name, command, shared)
+    blocks += [
+        "## Former names",
+        "These names from earlier releases still work, and so does `policy attach|detach USER POLICY`.",
+    ]
     blocks.append(_table("Former name", list(_alias_rows(visible)), "Current name"))
     return "\n\n".join(blocks) + "\n"
 
@@ -73,18 +92,21 @@ def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[s
         summary = command.get_short_help_str(_SUMMARY_WIDTH)
         yield f"{summary} See `{_PROGRAM} {name} --help` and [settings.md](settings.md)."
         return
-    paragraphs = inspect.cleandoc(command.help or "").split("\n\n")
+    paragraphs = [
+        text
+        for text in inspect.cleandoc(command.help or "").split("\n\n")
+        if not text.startswith(_CONNECTION)
+    ]
     if isinstance(command, click.Group):
         yield from (_prose(text) for text in paragraphs if not text.startswith("\b"))
         return
     usage = " ".join(command.collect_usage_pieces(_context(command)))
-    yield f"`{_PROGRAM} {name} {usage}`"
-    yield from (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
     rows = _option_rows(command)
+    asks = " [--yes]" if "--yes" in rows else ""
+    yield f"`{_PROGRAM} {name} {usage}{asks}`"
+    yield from (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
     if own := [row for row in rows.values() if row not in shared]:
         yield _table("Option", own)
-    if common := [f"`{flag}`" for flag, row in rows.items() if row in shared]:
-        yield f"[Common options](#common-options): {', '.join(common)}."
 
 
 def _option_rows(command: click.Command) -> dict[str, str]:
@@ -104,6 +126,13 @@ def _alias_rows(visible: dict[str, click.Command]) -> Iterator[str]:
     for name, command in commands():
         if command.hidden and command.callback in names:
             yield f"| `{name}` | `{names[command.callback]}` |"
+    for name, command in visible.items():
+        options = [one for one in command.params if isinstance(one, click.Option)]
+        flags = {one.name: one.opts[0] for one in options if not one.hidden}
+        for one in options:
+            if one.hidden and name not in _SERVERS and not name.startswith("minio"):
+                current = flags.get(one.name) or one.opts[0].replace("hours", "duration")
+                yield f"| `{name} {one.opts[0]}` | `{name} {current}` |"
 
 
 def _table(first: str, rows: list[str], second: str = "Description") -> str:

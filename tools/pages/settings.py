@@ -7,7 +7,7 @@ from itertools import groupby
 from pathlib import Path
 
 from objstore.config.quantities import format_duration
-from objstore.config.setting_table import MAXIMA, Kind, SettingRow
+from objstore.config.setting_table import MAXIMA, Kind, Scope, SettingRow
 from objstore.config.settings import GROUP_TITLES, Secret, setting_rows
 
 __all__ = ["settings_page"]
@@ -27,6 +27,8 @@ negative. Each setting says whether the nodes of a cluster [must agree on it](cl
 | Size | bytes, or with a unit: `64K`, `4MiB`, `10GB`. `K` and `KiB` are 1,024 bytes, and `KB` is 1,000 |
 | Duration | seconds, or with a unit: `250ms`, `30s`, `1.5h`, `1h30m`, `7d` |
 | List | a TOML list, a comma-separated variable, or a repeated flag |
+
+In a cluster, a setting may differ between nodes unless its entry says otherwise.
 
 Whitespace and quotes around a value are removed, but a quoted secret is an error. No shell expands values, so a directory name
 with braces, `$`, `*` or quotes is accepted only if it exists. The file must be UTF-8, or UTF-16 with a byte order mark.
@@ -65,11 +67,13 @@ def _entry(row: SettingRow) -> str:
     lines.append(f"- Type: {kind}. Default: {_default(row)}.")
     if limits := _limits(row):
         lines.append(f"- Range: {limits}.")
-    lines.append(f"- In a cluster: {row.scope.value}.")
+    if row.scope is not Scope.PER_NODE:
+        lines.append(f"- In a cluster: {row.scope.value}.")
     if names:
         lines.append(f"- Set with: {', '.join(names)}.")
     if row.renamed:
-        lines.append(f"- Former names, which still work: `{row.name}`, `{row.env}`, `{row.flag}`.")
+        former = ", ".join(f"`{name}`" for name in (row.name, row.env, row.flag) if name)
+        lines.append(f"- Former names, which still work: {former}.")
     if row.danger:
         lines.append(f"- Caution: {row.danger}")
     return "\n".join([*lines, ""])
