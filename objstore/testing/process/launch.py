@@ -36,7 +36,7 @@ def main() -> None:
     from objstore.testing.process.command import import_rest, run  # noqa: PLC0415 - slow, so the owner is watched first
 
     if owner is None:
-        from objstore.testing.process.fork_server import ForkServer  # noqa: PLC0415 - rarely needed
+        from objstore.testing.process.fork_server import ForkServer  # noqa: PLC0415 - only this mode needs it
 
         gc.freeze()  # forks share what is never touched
         os.chdir("/")  # a drive that a test has mounted must not stay busy
@@ -44,7 +44,7 @@ def main() -> None:
         owner = OwnerLink.from_standard_input(Path(command[1]))
     modes, _, *words = command
     if "unsynced" in modes.split(","):
-        from objstore.testing.process.unsynced import stop_syncing  # noqa: PLC0415 - rarely needed
+        from objstore.testing.process.unsynced import stop_syncing  # noqa: PLC0415 - only this mode needs it
 
         stop_syncing()
     sys.argv = ["objstore-node", *words]
