@@ -35,12 +35,11 @@ def assign(
     width: int,
     version: int,
 ) -> Ring:
-    """Return the ring of these members that follows on the previous one with the fewest moves.
+    """Return the ring of `members` that moves the fewest slots from `previous`.
 
-    The number of partitions never changes; the width may (one drive grows to three), and then the
-    slots that both rings have are kept. Raises `InvalidArgument` for members, counts or versions
-    that make no ring and `NotEnoughDrives` where fewer drives than `width` are neither gone nor
-    draining.
+    The partition count never changes. The width may, as when one drive grows to three, and the slots that both rings have are
+    then kept. Raises `InvalidArgument` for invalid members, counts or versions, and `NotEnoughDrives` if fewer than `width`
+    members are active.
     """
     ordered = sort_members(members)
     _refuse(_problems(previous, partitions_count=partitions_count, width=width, version=version))
@@ -56,7 +55,7 @@ def assign(
 def _kept(
     members: tuple[Member, ...], previous: Ring, *, width: int
 ) -> list[tuple[int | None, ...]]:
-    """Translate the previous table into indices of today's members; None where the home is lost."""
+    """Return the previous table as indices into `members`. A slot is None if it is new, or its drive is gone or draining."""
     index_of = {m.drive: at for at, m in enumerate(members) if not m.is_draining}
     today = [index_of.get(member.drive) for member in previous.members]
     fresh: tuple[int | None, ...] = (None,) * max(0, width - previous.width)

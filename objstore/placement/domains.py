@@ -1,4 +1,4 @@
-"""Failure domains: each drive on a single node, and each node as soon as there are two or more."""
+"""Failure domains: each drive is one on a single node, and each node is one in a cluster of two or more."""
 
 from __future__ import annotations
 
@@ -23,10 +23,9 @@ def in_domains(
     *,
     alone: str,
 ) -> tuple[Member, ...]:
-    """Return the members with the domains that they have now, in order.
+    """Return the members, sorted, with their current nodes and zones.
 
-    `nodes` has the node of each drive that is recorded; other members stay as they are. `alone` begins the names of domains where
-    there is a single node.
+    A member that is not in `nodes` keeps its node. On a single node, each drive gets its own domain, named `ALONE/DRIVE`.
     """
     is_alone = len(dict.fromkeys(nodes.values())) < 2
 
@@ -42,5 +41,5 @@ def in_domains(
 
 
 def count_domains(members: Iterable[Member]) -> int:
-    """Return how many nodes can take something."""
+    """Return the number of failure domains that have an active drive."""
     return len(dict.fromkeys(member.node for member in members if not member.is_draining))

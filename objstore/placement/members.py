@@ -23,17 +23,16 @@ __all__ = [
 ]
 
 MEMBERS_MAX = 0xFFFF
-"""A table names a member in two bytes."""
+"""A ring table stores a member's index in two bytes."""
 WEIGHT_MAX = 1 << 20
-"""A weight is a ratio (for example units of 100 GB); larger numbers are mistaken byte counts."""
+"""Weights are ratios, such as units of 100 GB. A larger number is probably a byte count, given by mistake."""
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True):
-    """One drive of the cluster, the node that serves it and the failure domain that the node stands
-    in.
+    """A drive in a ring, with its node and zone.
 
-    `weight` is the wanted share of load relative to the other drives (1 to `WEIGHT_MAX`). A
-    draining drive stays a member, so that it can be read while it empties, but is given nothing.
+    `weight` is the drive's share of the load relative to the other drives, from 1 to `WEIGHT_MAX`. A draining drive gets no
+    slots, but stays a member so that its data can be read until it has moved. The other members are *active*.
     """
 
     drive: DriveId
@@ -44,9 +43,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
 
 
 def sort_members(members: Iterable[Member]) -> tuple[Member, ...]:
-    """Return the members by drive id; raise `InvalidArgument` with every reason why they cannot
-    form a ring.
-    """
+    """Return the members sorted by drive ID. Raises `InvalidArgument` with all of their `member_problems`."""
     ordered = tuple(sorted(members, key=lambda member: member.drive))
     problems = member_problems(ordered)
     if problems:
@@ -55,12 +52,11 @@ def sort_members(members: Iterable[Member]) -> tuple[Member, ...]:
 
 
 def active_members(members: Iterable[Member]) -> tuple[int, ...]:
-    """Return the indices of the members that may hold anything."""
     return tuple(index for index, member in enumerate(members) if not member.is_draining)
 
 
 def member_problems(members: tuple[Member, ...]) -> list[str]:
-    """Return what is wrong with a list of members, all at once; an empty list means nothing is."""
+    """Return every reason why the members, in this order, cannot form a ring."""
     problems = []
     if len(members) > MEMBERS_MAX:
         problems.append(f"a ring has at most {MEMBERS_MAX} drives, not {len(members)}")

@@ -29,7 +29,7 @@ from objstore.placement.shares import Domains, Shares
 __all__ = ["next_rows"]
 
 Step = tuple[int, int, int]
-"""Partition, drive that gives, drive that takes."""
+"""The move of one slot: the partition, the drive that gives the slot up, and the drive that takes it."""
 
 _COST_UNKNOWN = 1 << 30
 
@@ -37,10 +37,9 @@ _COST_UNKNOWN = 1 << 30
 def next_rows(
     kept: Sequence[Sequence[int | None]], domains: Domains, shares: Shares
 ) -> list[list[int]]:
-    """Return balanced rows that differ from the kept ones in as few slots as can be.
+    """Return balanced rows that differ from `kept` in as few slots as possible.
 
-    `kept` has the old home of every slot, None where it is gone or never was; a kept home stays in
-    its slot.
+    `kept` has the previous drive of each slot, or None. A drive that stays in a partition keeps its slot.
     """
     table = _Table(kept, domains, shares.high)
     _level_out(table, shares.high)
@@ -49,7 +48,7 @@ def next_rows(
 
 
 class _Table:
-    """A table under change: always within the caps, not always balanced."""
+    """A table that is being rebalanced. It always obeys the caps."""
 
     def __init__(
         self, kept: Sequence[Sequence[int | None]], domains: Domains, highs: Sequence[int]
@@ -74,7 +73,7 @@ class _Table:
             for zone in range(domains.zones_count)
         ]
         self._blocked: dict[int, tuple[int, int, int]] = {}
-        """By partition: its drives, the drives of its full nodes, and those of its full zones."""
+        """For each partition, three drive masks: its own drives, those in nodes at their cap, and those in zones at their cap."""
         self.rows: list[list[int]] = [[] for _ in kept]
         crowding = [-high for high in highs]
         for row in self.old:
@@ -84,7 +83,7 @@ class _Table:
             self._keep(partition, len(kept[partition]), crowding)
 
     def _keep(self, partition: int, width: int, crowding: list[int]) -> None:
-        """Take over as much of an old row as the caps allow, from crowded drives last."""
+        """Keep as many drives of a partition's old row as the caps allow, and drop the most overloaded drives first."""
         row = self.rows[partition]
         for drive in sorted(self.old[partition], key=crowding.__getitem__):
             if self._has_room(partition, drive):
@@ -104,13 +103,11 @@ class _Table:
         )
 
     def cost(self, partition: int, drive: int) -> int:
-        """Return 1 for a slot that its drive did not hold before; a hole is free until it is
-        filled.
-        """
+        """Return 1 if the drive did not hold the partition before, and otherwise 0. A hole costs 0."""
         return int(drive != self.hole and drive not in self.old[partition])
 
     def allows(self, partition: int, giver: int, taker: int) -> bool:
-        """Tell whether the taker may have the giver's slot of a partition that the giver has."""
+        """Return whether `taker` may take over the slot that `giver` holds in the partition."""
         if partition in self.partitions_of[taker]:
             return False
         if giver == self.hole:
@@ -164,7 +161,7 @@ class _Table:
 
 
 def _level_out(table: _Table, bounds: Sequence[int]) -> None:
-    """Move slots along cheapest paths until no drive is above its bound or none is below it."""
+    """Move slots along cheapest paths until no drive is above its bound and no hole is left, or no drive is below its bound."""
     cost_now = 0
     while True:
         spare = {drive: table.loads[drive] - bounds[drive] for drive in table.drives}
@@ -179,7 +176,7 @@ def _level_out(table: _Table, bounds: Sequence[int]) -> None:
 
 
 def _step_directly(table: _Table, spare: dict[int, int], room: dict[int, int]) -> bool:
-    """Make all the single steps there are; count room down; tell whether there was one."""
+    """Move every slot that one step can take to a drive with room, and update `room`. Return whether any slot moved."""
     is_moved = False
     for giver, surplus in spare.items():
         left = surplus
@@ -206,7 +203,7 @@ def _most_room(table: _Table, partition: int, giver: int, room: dict[int, int]) 
 def _follow_path(
     table: _Table, spare: dict[int, int], room: dict[int, int], cost_enough: int
 ) -> int:
-    """Move along a cheapest path and return its cost, or `cost_enough` where it is cheaper."""
+    """Move slots along a cheapest path. Return its cost, but at least `cost_enough`."""
     banned: set[Step] = set()
     while True:
         path, cost = _Search(table, spare, room, banned).run(cost_enough, cost_enough)
@@ -221,7 +218,7 @@ def _follow_path(
 
 
 def _repeat(table: _Table, path: list[Step], times_max: int) -> None:
-    """Move more slots along the same drives, in other partitions and at the same cost.
+    """Move more slots along the drives of `path`, in other partitions and at the same cost.
 
     A change of many weights needs thousands of paths, and a search for each one would take minutes.
     """
@@ -231,7 +228,7 @@ def _repeat(table: _Table, path: list[Step], times_max: int) -> None:
 
 
 def _equal_steps(table: _Table, step: Step) -> Iterator[Step]:
-    """Yield the steps between the same drives that cost the same and are allowed when they are requested."""
+    """Yield the steps between the same two drives that have the same cost. Each is allowed at the time when it is yielded."""
     first, giver, taker = step
     cost = table.cost(first, taker) - table.cost(first, giver)
     for partition in sorted(table.partitions_of[giver], key=_mixed):
@@ -244,7 +241,7 @@ def _equal_steps(table: _Table, step: Step) -> Iterator[Step]:
 
 
 def _apply(table: _Table, path: list[Step]) -> Step | None:
-    """Take all steps of a path or none; return the step that the others made impossible."""
+    """Apply all steps of a path. If an earlier step has made one impossible, undo them all and return that step."""
     for taken, (partition, giver, taker) in enumerate(path):
         if giver not in table.rows[partition] or not table.allows(partition, giver, taker):
             for undone, back_to, back_from in reversed(path[:taken]):
@@ -255,7 +252,7 @@ def _apply(table: _Table, path: list[Step]) -> Step | None:
 
 
 class _Search:
-    """Label-correcting search for a cheapest path from any giver to any taker."""
+    """A label-correcting search for a cheapest path from any overloaded drive, or a hole, to any drive with room."""
 
     def __init__(
         self, table: _Table, spare: dict[int, int], room: dict[int, int], banned: set[Step]
@@ -269,10 +266,10 @@ class _Search:
         self._above: dict[int, int] = {}
 
     def run(self, cost_enough: int, cost_max: int) -> tuple[list[Step], int]:
-        """Return a path and its cost: the first that is cheap enough, else the cheapest, else none.
+        """Return the first path that costs at most `cost_enough`, or else the cheapest one, and its cost. The path may be empty.
 
-        No label above `cost_max` is followed. A cheapest path may climb above its own cost and come
-        down again, so a bounded search that finds nothing proves nothing; it is the quick try.
+        Labels above `cost_max` are not followed. A prefix of a cheapest path can cost more than the whole path, so a bounded
+        search is only a fast first attempt: if it finds nothing, a path may still exist.
         """
         while self.queue:
             giver = self.queue.popleft()
@@ -285,7 +282,7 @@ class _Search:
         return self._path_to(reached), self.costs[reached]
 
     def _extend(self, giver: int, cost_enough: int, cost_max: int) -> int | None:
-        """Label everything one step from a giver; return a taker that is reached cheaply enough."""
+        """Label the drives that are one step from `giver`. Return one that has room and costs at most `cost_enough`, if any."""
         table, costs = self.table, self.costs
         for partition in table.partitions_of[giver]:
             old = table.old_drives[partition]
@@ -303,7 +300,6 @@ class _Search:
         return None
 
     def _costlier_than(self, cost: int) -> int:
-        """Return the mask of the drives whose label is above this cost."""
         if cost not in self._above:
             self._above[cost] = _mask(d for d in self.table.drives if self.costs[d] > cost)
         return self._above[cost]
@@ -327,9 +323,7 @@ class _Search:
 
 
 def _align(old: Sequence[int | None], row: list[int]) -> list[int]:
-    """Put the kept drives into their old slots and the new ones, in order, into those that are
-    left.
-    """
+    """Order a row so that drives that stay keep their old slots, and new drives fill the other slots in order."""
     held = frozenset(row)
     aligned = [drive if drive in held else None for drive in old]
     stayed = frozenset(drive for drive in aligned if drive is not None)
@@ -349,5 +343,5 @@ def _drives_in(mask: int) -> Iterator[int]:
 
 
 def _mixed(partition: int) -> int:
-    """Order partitions as chance would, so that what moves comes from everywhere."""
+    """A pseudo-random sort key, which spreads the moved slots over all partitions."""
     return xxhash.xxh3_64_intdigest(partition.to_bytes(4, "big"))

@@ -34,18 +34,16 @@ __all__ = [
 
 HASH_BITS = 64
 METADATA_PARTITIONS = 256
-"""Each has a log of its own, so there are few."""
+"""Each metadata partition has its own replicated log, so there are few of them."""
 DATA_PARTITIONS = 4096
-"""Fine enough that 60 drives differ by less than 2 % at a width of one."""
+"""Enough for the loads of 60 equal drives to differ by less than 2% at a width of one."""
 PARTITIONS_MAX = 1 << 16
 
 key_hash64 = xxhash.xxh3_64_intdigest
-"""Hash of a key; stable for ever, because it decides where stored bytes are looked for."""
+"""This hash must never change, because it determines where stored data is found."""
 
 
 class _RingRecord(msgspec.Struct, frozen=True, array_like=True):
-    """What is stored of a ring; the rest follows from it."""
-
     version: int
     partitions_count: int
     width: int
@@ -64,9 +62,8 @@ _CODEC = RecordCodec(_RingRecord, version=1)
 class Ring:
     """One version of the ring.
 
-    `width` is the number of homes of a partition: replicas, or data and parity shards. `table`
-    holds, partition by partition and in shard order, the index into `members` of each home as two
-    bytes, little endian.
+    `width` is the number of slots in a partition: its replicas, or its data and parity shards. `table` lists the drive of each
+    slot as a 16-bit little-endian index into `members`, by partition and then in shard order.
     """
 
     version: int
@@ -75,11 +72,11 @@ class Ring:
     members: tuple[Member, ...]
     table: bytes = field(repr=False)
     tolerance: int = 1
-    """In a data ring, the number of node losses that a block must survive when it is acknowledged."""
+    """In a data ring, the number of node losses that an acknowledged block must survive."""
     goal: str = ""
-    """In a data ring, what data must survive (`objstore.replication.layouts`). Empty for the loss of two nodes."""
+    """In a data ring, the losses that data must survive (`objstore.replication.layouts`). Empty means two nodes."""
     parity: int = 0
-    """The parity shards of large objects, or 0 if their scheme follows from the width."""
+    """The number of parity shards of large objects, or 0 if the width determines their scheme."""
     wide_table: bytes = field(default=b"", repr=False)
     """A second table for a code that is wider than `width`. It may have several slots of a partition on one node."""
     wide: Ring | None = field(init=False, repr=False, compare=False)
@@ -116,11 +113,10 @@ class Ring:
         return self if width <= self.width else self.widest
 
     def partition_for(self, key: bytes) -> PartitionId:
-        """Return the partition of a key: the top bits of its hash."""
         return PartitionId(xxhash.xxh3_64_intdigest(key) >> self._shift)
 
     def homes(self, partition: PartitionId) -> tuple[DriveId, ...]:
-        """Return the drives of a partition in shard order."""
+        """Return the primary drives of a partition in shard order."""
         return self._homes[partition]
 
     def rows(self) -> list[tuple[int, ...]]:
@@ -152,9 +148,7 @@ class Ring:
 
     @classmethod
     def decode(cls, data: bytes) -> Ring:
-        """Return the ring of a record; raise `CorruptRecord` for damage, `UnknownFormat` for a
-        newer version.
-        """
+        """Raises `CorruptRecord` for a damaged record, and `UnknownFormat` for one of a newer format."""
         record = _CODEC.decode(data)
         try:
             return cls(*msgspec.structs.astuple(record))
@@ -163,7 +157,7 @@ class Ring:
 
 
 def pack_table(rows: Iterable[Iterable[int]]) -> bytes:
-    """Return the table of a ring from its rows of member indices."""
+    """Encode rows of member indices as `Ring.table`."""
     flat = array("H")
     for row in rows:
         flat.extend(row)

@@ -27,7 +27,7 @@ from objstore.placement.shares import Domains, Shares
 __all__ = ["first_rows"]
 
 _LINES_COUNT = 256
-"""Orders of the line that are prepared and drawn from."""
+"""The number of shuffled orders of the line. Each partition uses one of them."""
 
 
 def first_rows(
@@ -38,7 +38,7 @@ def first_rows(
     partitions_count: int,
     width: int,
 ) -> list[list[int]]:
-    """Return rows of member indices that obey every cap, with every load a rounded share."""
+    """Return rows of member indices that obey every cap and give each drive its share, rounded up or down."""
     quotas = _quotas(members, domains, shares, partitions_count=partitions_count, width=width)
     if len(domains.drives) == 1:
         return [list(domains.drives)] * partitions_count
@@ -63,7 +63,7 @@ def first_rows(
 
 
 def _alternate_zones(row: list[int], domains: Domains) -> list[int]:
-    """Order a row so that the zones take turns. The copies of a small object use only the first slots."""
+    """Order a row so that its zones alternate, because the copies of a small object use only the first slots."""
     seen = [0] * domains.zones_count
     turn = {}
     for drive in row:
@@ -73,9 +73,7 @@ def _alternate_zones(row: list[int], domains: Domains) -> list[int]:
 
 
 def _lead_in_turn(row: list[int], leads: list[float], quotas: Sequence[int]) -> list[int]:
-    """Rotate a row so that the first slot goes round: it is where leaders are put and reads go
-    first.
-    """
+    """Rotate a row so that the drives take turns in the first slot, which gets the leader and is read first."""
     first = min(row, key=leads.__getitem__)
     leads[first] += 1 / quotas[first]
     at = row.index(first)
@@ -83,7 +81,7 @@ def _lead_in_turn(row: list[int], leads: list[float], quotas: Sequence[int]) -> 
 
 
 def _line(members: Sequence[Member], domains: Domains, seed: int) -> list[int]:
-    """Shuffle zones, the nodes of each zone and the drives of each node."""
+    """Return the drives in a shuffled order that keeps those of each node, and the nodes of each zone, adjacent."""
 
     def order(drive: int) -> tuple[int, int, int]:
         member = members[drive]
@@ -104,7 +102,7 @@ def _quotas(
     partitions_count: int,
     width: int,
 ) -> list[int]:
-    """Round the shares to whole slots: down, then up by the largest remainder, within the caps."""
+    """Round the shares down to whole slots, and give the remaining slots to the largest remainders that the caps allow."""
     quotas = list(shares.low)
     spare = partitions_count * width - sum(quotas)
     node_room = [partitions_count * domains.node_cap] * domains.nodes_count

@@ -26,12 +26,10 @@ __all__ = ["Domains", "Shares", "find_domains", "find_shares"]
 
 
 class Domains(Struct, frozen=True):
-    """The failure domains of the active drives, numbered, and their caps for one partition."""
+    """The numbered failure domains of a ring. A cap is the most slots of one partition that a node or a zone may hold."""
 
     drives: tuple[int, ...]
-    """Indices of the active members; the other fields are by position in the whole list of
-    members.
-    """
+    """The indices of the active members. `node_of` and `zone_of` have an entry for every member, active or not."""
     node_of: tuple[int, ...]
     zone_of: tuple[int, ...]
     nodes_count: int
@@ -41,7 +39,7 @@ class Domains(Struct, frozen=True):
 
 
 class Shares(Struct, frozen=True):
-    """Slots that each member ought to hold; a table is balanced when each holds `low` to `high`."""
+    """The number of slots that each member should hold. A table is balanced if every load is between `low` and `high`."""
 
     exact: tuple[Fraction, ...]
     low: tuple[int, ...]
@@ -49,9 +47,7 @@ class Shares(Struct, frozen=True):
 
 
 def find_domains(members: Sequence[Member], *, width: int) -> Domains:
-    """Number nodes and zones and find their caps; raise `NotEnoughDrives` where the width cannot be
-    met.
-    """
+    """Number the nodes and zones, and compute their caps. Raises `NotEnoughDrives` if fewer than `width` drives are active."""
     drives = active_members(members)
     if len(drives) < width:
         raise NotEnoughDrives(
@@ -82,7 +78,7 @@ def find_domains(members: Sequence[Member], *, width: int) -> Domains:
 def find_shares(
     members: Sequence[Member], domains: Domains, *, partitions_count: int, width: int
 ) -> Shares:
-    """Divide all slots over the active drives: proportional to weight as far as the caps allow."""
+    """Divide all slots among the active drives in proportion to their weights, as far as the caps allow."""
     vessels = _vessels(domains, partitions_count=partitions_count, width=width)
     exact = [Fraction(0)] * len(members)
     rising = dict.fromkeys(domains.drives, True)
@@ -99,7 +95,7 @@ def find_shares(
 
 
 _Vessel = tuple[int, list[int]]
-"""What a group of drives holds at most over all partitions, and the drives."""
+"""The most slots that a group of drives may hold over all partitions, and the drives of that group."""
 
 
 def _vessels(domains: Domains, *, partitions_count: int, width: int) -> list[_Vessel]:
@@ -122,7 +118,7 @@ def _next_full(
     exact: list[Fraction],
     rising: dict[int, bool],
 ) -> tuple[Fraction, list[int]]:
-    """Return the lowest level at which something is full, and the drives that stop there."""
+    """Return the lowest level, in slots per unit of weight, at which a group is full, and the drives that stop rising there."""
     lowest: Fraction | None = None
     full: list[int] = []
     for size, group in vessels:
@@ -140,7 +136,7 @@ def _next_full(
 
 
 def _level(rooms: Sequence[int], width: int) -> int:
-    """Return the smallest cap under which the rooms together still hold the width."""
+    """Return the smallest cap at which domains with `rooms` slots each can together hold `width` slots."""
     cap = 1
     while sum(min(room, cap) for room in rooms) < width:
         cap += 1
@@ -148,6 +144,6 @@ def _level(rooms: Sequence[int], width: int) -> int:
 
 
 def _number(names: Sequence[str]) -> tuple[int, ...]:
-    """Number the distinct names in their order."""
+    """Replace each name by its rank among the distinct names."""
     numbers = {name: number for number, name in enumerate(sorted(dict.fromkeys(names)))}
     return tuple(numbers[name] for name in names)

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class Rule(Enum):
-    """What a ring must fulfil."""
+    """The placement rules."""
 
     MEMBERS = "members are distinct, sorted and weighted, and each node is in one zone"
     ENOUGH_DRIVES = "there are enough usable drives for the ring's width"
@@ -39,9 +39,7 @@ class Rule(Enum):
 
 
 class Violation(Struct, frozen=True):
-    """One broken rule: where, and in words. `partition` is None for what concerns the whole
-    ring.
-    """
+    """A violation of a rule. `partition` is None if it concerns the whole ring."""
 
     rule: Rule
     text: str
@@ -51,7 +49,7 @@ class Violation(Struct, frozen=True):
 def validate(ring: Ring, *, distinct_nodes: bool = False) -> list[Violation]:
     """Return every violation of the placement rules in one ring.
 
-    With fewer nodes than slots, a node may hold several slots of a partition. `distinct_nodes` forbids that too.
+    If there are fewer nodes than slots, a node may hold several slots of a partition, unless `distinct_nodes` is set.
     """
     violations = [Violation(Rule.MEMBERS, text) for text in member_problems(ring.members)]
     try:
@@ -67,7 +65,7 @@ def validate(ring: Ring, *, distinct_nodes: bool = False) -> list[Violation]:
 
 
 def validate_change(previous: Ring, ring: Ring) -> list[Violation]:
-    """Return every reason why the second ring may not follow on the first."""
+    """Return every violation that prevents `ring` from succeeding `previous`."""
     violations = []
     if ring.version <= previous.version:
         text = f"version {ring.version} is not the successor of {previous.version}"
@@ -89,7 +87,7 @@ def validate_change(previous: Ring, ring: Ring) -> list[Violation]:
 
 
 def _check_rows(ring: Ring, domains: Domains | None) -> Iterator[Violation]:
-    """Check each distinct row once: most rings repeat a few rows thousands of times."""
+    """Check each distinct row only once, because most rings repeat a few rows thousands of times."""
     problems: dict[tuple[int, ...], list[tuple[Rule, str]]] = {}
     for at, row in enumerate(ring.rows()):
         if row not in problems:
@@ -125,7 +123,6 @@ def _check_balance(ring: Ring, domains: Domains) -> Iterator[Violation]:
 
 
 def _count(things: Iterable[T]) -> dict[T, int]:
-    """Count equal things, in order of their first appearance."""
     counts: dict[T, int] = {}
     for thing in things:
         counts[thing] = counts.get(thing, 0) + 1

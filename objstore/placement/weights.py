@@ -20,15 +20,15 @@ __all__ = ["SHARE_TOLERANCE", "exact_weights", "with_weights"]
 
 SHARE_TOLERANCE: Final = 0.10
 _ROUNDING_MAX: Final = 0.02
-"""The largest relative error of a weight. It is far below the tolerance, so new weights are not about to change again."""
+"""The largest relative rounding error of a weight. It is far below the tolerance, so rounding never causes another ring."""
 
 
 def with_weights(
     members: tuple[Member, ...], capacities: Mapping[DriveId, int], *, width: int
 ) -> tuple[Member, ...]:
-    """Return the members with weights that follow `capacities`, in bytes. At least `width` members must be active.
+    """Return the members with weights in proportion to `capacities`, in bytes. At least `width` members must be active.
 
-    All weights stay while the capacity of an active drive is unknown, so a rolling upgrade reweights once, at its end.
+    No weight changes while the capacity of an active drive is unknown, so a rolling upgrade reweights once, at its end.
     """
     weighted = exact_weights(members, capacities)
     if weighted == members:
@@ -48,7 +48,7 @@ def with_weights(
 def exact_weights(
     members: tuple[Member, ...], capacities: Mapping[DriveId, int]
 ) -> tuple[Member, ...]:
-    """Like `with_weights`, however small the change is."""
+    """Like `with_weights`, but without the tolerance for small changes."""
     sizes = {m.drive: capacities.get(m.drive, 0) for m in members if not m.is_draining}
     if not all(sizes.values()):
         return members
@@ -57,10 +57,7 @@ def exact_weights(
 
 
 def _small_ratios(sizes: Sequence[int]) -> list[int]:
-    """Return the smallest integers in the proportion of `sizes`.
-
-    Small numbers matter because a release without weights gives a new drive the weight 1.
-    """
+    """Return the smallest integers in the proportion of `sizes`, because older releases give a new drive the weight 1."""
     smallest = min(sizes)
     scale = 1
     while True:

@@ -1,7 +1,4 @@
-"""Data redundancy across drives. For replication to other stores, see `objstore.bucket_replication`.
-
-This package has copies and erasure coding, quorum writes, verified reads and repair.
-"""
+"""Data redundancy across drives: copies, erasure coding and repair. `objstore.bucket_replication` replicates to other stores."""
 
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.body_reader import BodyReader

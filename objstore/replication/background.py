@@ -35,7 +35,7 @@ class Pending(Generic[T]):
         return self._task.result()
 
     async def settled(self) -> None:
-        """Wait until the task has ended, with or without an error."""
+        """Wait until the task has ended, without raising its error."""
         if self._task.done():
             return
         waiter = asyncio.get_running_loop().create_future()
@@ -52,7 +52,7 @@ class Pending(Generic[T]):
 
 
 class Background:
-    """The owner of the tasks, as an async context manager."""
+    """An async context manager that owns the background tasks."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -81,4 +81,4 @@ class Background:
     def _end(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # Only `Pending.result` reports it; otherwise asyncio would log it.
+            task.exception()  # Mark the error as retrieved, or asyncio would log it. `Pending.result` raises it.

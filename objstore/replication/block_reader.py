@@ -36,16 +36,16 @@ from objstore.tasks import gather
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard_error"]
 
 CODING_THREAD_BYTES_MIN: Final = 4 * MIB + 1
-"""Coding less than this holds the event loop for less than a millisecond."""
+"""Smaller amounts are encoded and decoded on the event loop, which they block for less than 1 ms."""
 _READ_SLOW_S: Final = 2.0
-"""After this time, the read moves on to another drive if there is one."""
+"""After this time, a read turns to another drive if there is one."""
 
 LossReport: TypeAlias = Callable[[DataId], Awaitable[None]]
-"""Records that data is unreadable. A read waits for it, so that its client's next request already meets the record."""
+"""Records that data is unreadable. The failing read awaits it, so that the record exists before the client's next request."""
 
 
 class BlockReader:
-    """Reads one extent for one request."""
+    """Reads the blocks of one extent for one request. If `ways` is None, all drives are local."""
 
     def __init__(
         self,
@@ -57,7 +57,6 @@ class BlockReader:
         on_loss: LossReport | None = None,
         ways: Ways | None = None,
     ) -> None:
-        """Without `ways`, all drives are local."""
         self._on_loss = on_loss
         self._extent = extent
         self._drives = drives
@@ -68,17 +67,16 @@ class BlockReader:
         self._located: tuple[int, list[DriveId | None]] = (-1, [])
 
     async def read(self, block: int, *, start: int, length: int) -> Buffer:
-        """Return verified bytes of a block."""
         pieces = await self.read_pieces(block, start=start, length=length)
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     async def read_pieces(self, block: int, *, start: int, length: int) -> list[Buffer]:
-        """Like `read`, but return one piece for each data shard, which saves a copy."""
+        """Return a verified range of a block as one piece for each data shard. Unlike `read`, this does not copy the bytes."""
         scheme, block_bytes = self._extent.scheme, self._block_bytes(block)
         if scheme.k == 1:
             return [await self._read_copy(block, start, length)]
         size, stop = shard_bytes(scheme, block_bytes), start + length
-        # With its padding, the last shard of a whole block has the same range as the others.
+        # If the whole block is read, include the padding, so that the last shard has the same range as the others.
         end = stop + -stop % size if length == block_bytes else stop
         stripes: dict[tuple[int, int], list[int]] = {}
         for shard in range(start // size, -(-end // size)):
@@ -119,7 +117,7 @@ class BlockReader:
         return self._located[1]
 
     def _preferred_copy(self, block: int) -> int:
-        """Return the copy to read first; any copy if the ring is not known yet."""
+        """Return the number of the copy to read first, or 0 if the ring version is not loaded yet."""
         if self._ways is None:
             return block % self._extent.scheme.width
         try:
@@ -167,7 +165,6 @@ class BlockReader:
     async def _read_hedged(
         self, read: Callable[[], Awaitable[Buffer]], other: Callable[[], Awaitable[Buffer]]
     ) -> Buffer:
-        """Read from another node, and also from a second source if the first is slow."""
         if self._ways is None:
             return await read()
         times, clock = self._ways.times, asyncio.get_running_loop().time
@@ -182,7 +179,7 @@ class BlockReader:
     async def _read_stripe(
         self, block: int, wanted: list[int], start: int, length: int
     ) -> list[Buffer]:
-        """Return the same range of several data shards, and decode those that were not read."""
+        """Return the same range of the `wanted` data shards. Those that are not read directly are decoded from k others."""
         scheme, places = self._extent.scheme, self._places(block)
         order = sorted(range(scheme.width), key=lambda shard: self._distance(places[shard]))
         first = order[: scheme.k] if len(wanted) == scheme.k else wanted
@@ -245,7 +242,7 @@ class BlockReader:
     async def _read_error(
         self, errors: list[ObjstoreError], *, usable: int, needed: int
     ) -> ObjstoreError:
-        """Return an error that says whether the data is lost or only temporarily unavailable, and report a loss."""
+        """Return `DriveUnavailable` if offline drives could complete the read. Otherwise report the loss and return its error."""
         offline = [error for error in errors if isinstance(error, DriveUnavailable)]
         if usable + len(offline) >= needed:
             return offline[0]
@@ -260,7 +257,6 @@ class BlockReader:
 
 
 def absent_shard_error(drive_id: DriveId | None, shard: int) -> ObjstoreError:
-    """Return the error for a shard that has no drive, or whose drive cannot be reached."""
     if drive_id is None:
         return UnreadableData("shard was never stored", shard=shard)
     return DriveUnavailable("drive cannot be reached", drive=drive_id)

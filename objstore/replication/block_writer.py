@@ -31,22 +31,22 @@ __all__ = ["BlockWriter", "WriteTimes"]
 
 _SAMPLES_COUNT: Final = 64
 _SLOW_FACTOR: Final = 3
-"""A shard write is slow if it takes this many times the median of the latest ones."""
+"""A shard write is slow if it takes this many times the median latency of the last `_SAMPLES_COUNT` writes."""
 
 
 class WriteTimes(msgspec.Struct, frozen=True):
-    """The timeouts of a block write. While the drives are busy, the first two grow within the deadline."""
+    """The timeouts of a block write. Under load, `slow_s` and `grace_s` grow, but only within `deadline_s`."""
 
     slow_s: float = 3.0
     """After this time, the missing shards of a block that is not yet durable are also sent to handoff drives."""
     grace_s: float = 0.5
     """How long a durable block waits for its last shards before it leaves them to repair."""
     deadline_s: float = 30.0
-    """After this time, a block that is not durable has failed."""
+    """The write fails if the block is not durable after this time."""
 
 
 class BlockWriter:
-    """Writes the shards of blocks."""
+    """Writes the shards of a block to drives in parallel, and tracks the recent write latency."""
 
     def __init__(self, drives: Drives, background: Background, times: WriteTimes) -> None:
         self._drives = drives
@@ -65,10 +65,11 @@ class BlockWriter:
         tolerance: int = 1,
         has_other_way: bool = False,
     ) -> tuple[Misplaced, ...]:
-        """Return the misplaced shards of a block once it is durable. With `has_other_way`, it waits less for slow drives.
+        """Return the misplaced shards of a block once it is durable.
 
-        Raises `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the stored shards are
-        removed in the background from all reachable drives.
+        `has_other_way` says that the caller has a fallback scheme, so the write gives up on slow drives before the deadline.
+        Raises `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. After an error or a cancellation, the stored shards are
+        removed from all reachable drives in the background.
         """
         header = shards[0].header
         if header.scheme.width == 1 and not spares and homes[0] in self._drives:
@@ -89,7 +90,7 @@ class BlockWriter:
         return core.misplaced(header.shard_id.block)
 
     async def _write_alone(self, drive_id: DriveId, shards: Sequence[NewShard]) -> None:
-        """Write without a task of its own; the sweep removes what a drive still stores after the deadline."""
+        """Write in the caller's task. If the drive stores the shard after the deadline, the sweep removes it."""
         try:
             async with asyncio.timeout(self._times.deadline_s):
                 await self._drives[drive_id].write(shards)
@@ -112,7 +113,7 @@ class BlockWriter:
     async def _until_slow(
         self, flight: _Flight, condition: Callable[[BlockWrite], bool], step_s: float, max_s: float
     ) -> float:
-        """Wait one step for the condition, and more steps while the writes are not slow. Return the time of those steps."""
+        """Wait `step_s` for the condition, and repeat up to `max_s` while the writes are not slow. Return the steps' total."""
         waited_s = step_s
         while not await flight.until(condition, step_s):
             median_s = sorted(self._latencies_s)[_SAMPLES_COUNT // 2]
@@ -123,8 +124,6 @@ class BlockWriter:
 
 
 class _Flight:
-    """The shard writes of one block."""
-
     def __init__(
         self,
         core: BlockWrite,
@@ -140,7 +139,7 @@ class _Flight:
         self._background = background
         self._wait: tuple[Callable[[BlockWrite], bool], asyncio.Future[None]] | None = None
         self._kept: tuple[Send, ...] | None = None
-        """The writes that the extent refers to, once that is decided. Any other shard that is stored later is removed."""
+        """The writes that the extent references, or None until the outcome is decided. Other late shards are removed."""
 
     def send_all(self, sends: Iterable[Send]) -> None:
         for send in sends:
@@ -181,7 +180,7 @@ class _Flight:
                 raise DriveUnavailable("drive cannot be reached", drive=send.drive)
             await drive.write([self._shards[send.shard]])
         except ObjstoreError as error:
-            # Its traceback would close a reference cycle that holds the block's buffers.
+            # The traceback would form a reference cycle that keeps the block's buffers alive.
             error.__cause__ = error.__context__ = None
             sends = self._core.on_failed(send, error.with_traceback(None))
             if self._kept is None:

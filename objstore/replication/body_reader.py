@@ -1,4 +1,4 @@
-"""The source of the bytes of a write, and sources that begin with bytes which are already at hand."""
+"""`BodyReader`, the source of the bytes of a write, and adapters that prepend buffered bytes to one."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ __all__ = ["BodyReader", "PieceReader", "pieces_of", "with_head"]
 
 
 class BodyReader(Protocol):
-    """The source of the bytes of a write."""
+    """A stream of bytes to store, such as a request body."""
 
     @property
     def size(self) -> int | None:
-        """The announced size of the body, if any."""
+        """The declared size of the body, or None if it is unknown."""
         ...
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer and return the number of bytes, which is smaller only at the end of the body."""
+        """Fill `buffer` and return the number of bytes read. A short read means the end of the body."""
         ...
 
 
 class PieceReader:
-    """A `BodyReader` over pieces, which continues with `rest`."""
+    """A `BodyReader` that reads `pieces`, and then `rest`."""
 
     def __init__(
         self, size: int | None, pieces: AsyncIterator[Buffer], rest: BodyReader | None = None
@@ -58,7 +58,7 @@ async def pieces_of(buffers: Iterable[Buffer]) -> AsyncIterator[Buffer]:
 
 
 async def with_head(source: BodyReader, size: int) -> tuple[BodyReader, int]:
-    """Read up to `size` bytes of a body of unknown size. Return the whole body, and the number of bytes that were found."""
+    """Buffer up to `size` bytes of a body of unknown size. Return a reader of the whole body, and the buffered length."""
     head = memoryview(bytearray(size))
     count = await source.read_into(head) if size else 0
     if count < size:

@@ -38,13 +38,12 @@ T = TypeVar("T")
 
 _NARROW_K_MAX: Final = 4
 _STRETCHED_BLOCKS_MAX: Final = 4
-"""In a longer body, one short block costs too little to matter."""
+"""Blocks are stretched only in bodies of up to this many blocks. In a longer body, one short block costs too little to matter."""
 _THREADS: Final = ThreadPool(40, thread_name_prefix="coding")
-"""Separate from the event loop's default pool, whose threads a hung drive can block."""
+"""Separate from the event loop's default pool, because a hung drive can block all threads of that pool."""
 
 
 async def in_coding_thread(work: Callable[[], T]) -> T:
-    """Run encoding or decoding that would block the event loop for too long."""
     return await asyncio.get_running_loop().run_in_executor(_THREADS, work)
 
 
@@ -69,12 +68,12 @@ def block_bytes_max(scheme: Scheme) -> int:
 
 
 def block_size_for(scheme: Scheme, setting: int, size: int | None = None) -> int:
-    """Return the block size of a body, given the `block_bytes` setting and the body's size if it is known.
+    """Return the block size for a body, given the `block_bytes` setting and the body's size if it is known.
 
     Each shard costs a file, a sync and often a request. So the blocks of a wide code grow until its shards are as large as those
-    of 4+2, up to 1 MiB. They grow by up to half again if that saves a body a short last block.
+    of 4+2, up to 1 MiB. They grow by up to another 50% if that avoids a short last block.
     """
-    # The setting was checked at the start, but only for the scheme that large objects had then.
+    # Startup validated the setting only for the scheme that large objects had at that time.
     usual = min(setting, block_bytes_max(scheme))
     wide = scheme.k * min(setting // _NARROW_K_MAX, MIB)
     if wide <= usual:
@@ -96,10 +95,7 @@ def encode(
     take: Callable[[int], Buffer] = bytearray,
     remote: Container[int] = (),
 ) -> list[Buffer]:
-    """Return the payloads of all shards in order.
-
-    Copies and most data shards share the block's memory. `take` returns the memory for all other shards.
-    """
+    """Return all shard payloads in order. Copies and most data shards share the block's memory; `take` allocates the rest."""
     check(len(block) > 0, "a block has at least one byte")
     if scheme.k == 1:
         return [block] * scheme.width
@@ -114,10 +110,7 @@ def rebuild(
     wanted: Iterable[int],
     take: Callable[[int], Buffer] = bytearray,
 ) -> dict[int, Buffer]:
-    """Return the wanted shards, or the same range of them, from that range of any k others.
-
-    Raises `UnreadableData` when fewer than k are given.
-    """
+    """Compute a range of the `wanted` shards from the same range of any k others. Raises `UnreadableData` if there are fewer."""
     wanted = list(wanted)
     if not wanted:
         return {}
@@ -138,10 +131,10 @@ def rebuild(
 def _data_shards(
     scheme: Scheme, block: memoryview, take: Callable[[int], Buffer], remote: Container[int]
 ) -> list[Buffer]:
-    """Split a block into k shards of one length.
+    """Split a block into k shards of equal length.
 
-    A shard is copied if it needs padding or begins inside a page. The copy allows a direct write, which saves more than it costs.
-    A `remote` shard need not be aligned, because its receiver aligns it.
+    A shard is copied if it needs padding or is not page-aligned. Alignment allows direct I/O, which saves more than the copy
+    costs. A `remote` shard is not aligned here, because the receiving node aligns it.
     """
     size = shard_bytes(scheme, len(block))
     shards: list[Buffer] = []

@@ -1,7 +1,7 @@
-"""The versions of the data ring, and the redundancy scheme of the next one.
+"""The versions of the data ring, and the computation of the next version and its redundancy scheme.
 
-A drive's name in the rings is its slot, and it never changes. An offline drive stays in the rings. Its data is read from the
-other drives until a replacement takes the slot.
+Rings identify a drive by its *slot*, a name that never changes and that a replacement drive inherits. An offline drive stays in
+the rings, and its data is read from the other drives until a replacement takes the slot.
 """
 
 from __future__ import annotations
@@ -53,16 +53,15 @@ __all__ = ["DataRings", "open_rings", "read_rings", "update_ring", "wanted_ring"
 
 _COPIES: Final = scheme_for(3)
 _COPIES_DRIVES_MAX: Final = 5
-"""The most drives that a machine without ISA-L may have."""
+"""The most drives that a store may have without ISA-L. Up to this number it falls back to three copies."""
 
 _log = structlog.get_logger("objstore.drives")
 
 
 class DataRings:
-    """All versions of the data ring. Each extent names the version that placed it."""
+    """All versions of the data ring. Each extent names the version that placed it. Later versions are loaded from `control`."""
 
     def __init__(self, rings: Mapping[int, Ring], control: ControlStore | None = None) -> None:
-        """Without a control store, no other versions are ever loaded."""
         self._rings = dict(rings)
         self._schemes = {version: schemes_of(ring) for version, ring in rings.items()}
         self._control = control
@@ -71,7 +70,6 @@ class DataRings:
     def _use(self, ring: Ring) -> None:
         self.current = ring
         self.version = ring.version
-        """Version that new blocks are placed by."""
         self.schemes = self._schemes[ring.version]
         self.scheme = self.schemes.large
         """The scheme of new large objects."""
@@ -84,11 +82,10 @@ class DataRings:
         """The zone of each active drive; empty if there is only one zone."""
         known = {member.drive for each in self._rings.values() for member in each.members}
         self.leaving = frozenset(known.difference(active))
-        """The drives that take no new data: draining members and former members."""
 
     @property
     def first_scheme(self) -> Scheme:
-        """The scheme of the store's first ring, whose blocks are not rewritten."""
+        """The scheme of large objects in the store's oldest ring."""
         return self._schemes[min(self._rings)].large
 
     def schemes_at(self, ring_version: int) -> Schemes:
@@ -97,18 +94,17 @@ class DataRings:
         return self._schemes[ring_version]
 
     def homes(self, block_id: bytes, ring_version: int, width: int) -> Sequence[DriveId]:
-        """Return the drives of a block in shard order; raise `RingUnknown`."""
         ring = self._rings.get(ring_version)
         if ring is None:
             raise RingUnknown("data was placed by a newer ring", version=ring_version)
         return ring.table_for(width).homes(ring.partition_for(block_id))[:width]
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
-        """Return the ring partition of a block. The ring version must be known."""
+        """Return the ring partition of a block. The ring version must already be loaded."""
         return self._rings[ring_version].partition_for(block_id)
 
     async def catch_up(self, ring_version: int) -> None:
-        """Load a ring version that another process has already used. Raises `Unavailable`."""
+        """Load a ring version from the control store, if another process has used it first. Raises `Unavailable`."""
         if ring_version in self._rings or self._control is None:
             return
         item = await self._control.get(ring_key(DATA_RINGS, ring_version))
@@ -134,7 +130,7 @@ class DataRings:
 
 
 async def read_rings(control: ControlStore) -> DataRings:
-    """Return the data rings that the control store holds; there must be one."""
+    """Load all data rings from the control store, which must have at least one."""
     return DataRings(await read_all_rings(control, DATA_RINGS), control)
 
 
@@ -143,8 +139,8 @@ async def open_rings(
 ) -> DataRings:
     """Publish a ring for the recorded drives and `slots` if one is needed, and return all versions. Raises `PlacementError`.
 
-    If the new ring is invalid, the previous one stays in use, so the node can still start. `update_ring` reports the cause.
-    With `keeps_ring`, an existing ring is never replaced.
+    If the new ring is invalid, the previous one stays in use, so that the node can still start, and `update_ring` reports the
+    cause. With `keeps_ring`, an existing ring is never replaced.
     """
     if keeps_ring and (rings := await read_all_rings(control, DATA_RINGS)):
         return DataRings(rings, control)
@@ -161,10 +157,7 @@ async def open_rings(
 
 
 async def update_ring(control: ControlStore, goal: str | None = None) -> None:
-    """Publish a ring if the newest one no longer matches the recorded drives and nodes, or is not the best one for a new `goal`.
-
-    Raises `PlacementError` or `UpgradeIncomplete`.
-    """
+    """Publish a ring if the drives, the nodes or a new `goal` require one. Raises `PlacementError` or `UpgradeIncomplete`."""
     await publish_ring(control, DATA_RINGS, partial(_ring_to_publish, control, goal=goal))
 
 
@@ -176,10 +169,7 @@ async def wanted_ring(
     tolerance: int = 0,
     goal: str | None = None,
 ) -> Ring | None:
-    """Dry run: return the validated ring that would follow from a `change` to the node records or a new choice, or None.
-
-    Raises `PlacementError`.
-    """
+    """Dry run: return the ring after a `change` of nodes, `tolerance` or `goal`, or None if it stays. Raises `PlacementError`."""
     ring = await _next_ring(control, newest, change=change, tolerance=tolerance, goal=goal)
     if ring is not None:
         require_valid(DATA_RINGS, newest, ring)
@@ -235,15 +225,15 @@ async def _next_ring(
         tolerance = 1
     scheme = _scheme_for(newest, domains_count, tolerance, has_several=has_several)
     members = with_weights(members, capacities, width=scheme.width)
-    # Retired drives leave with the next change. A ring only for that would cost a walk of the catalog, and older releases would
-    # add them again at every start.
+    # Retired drives are dropped with the next real change. A ring only for that would cost a walk of the catalog, and older
+    # releases would add them again at every start.
     if newest is not None and (newest.members, newest.width) == (members, scheme.width):
         ring = replace(newest, tolerance=tolerance, goal=goal, parity=0, wide_table=b"")
         return None if ring == newest else replace(ring, version=newest.version + 1)
     # A wider code rewrites all large objects anyway. Keeping the old slots would confine small objects, which use only the first
     # slots, to the old drives.
     is_wider_code = newest is not None and scheme.k > 1 and scheme.width > newest.width
-    # A large change takes seconds, during which heartbeats must continue.
+    # A large change takes seconds of CPU time, so use a thread: heartbeats must continue.
     built = await asyncio.to_thread(
         next_ring,
         newest,
@@ -258,7 +248,7 @@ async def _next_ring(
 def _scheme_for(
     newest: Ring | None, drives_count: int, tolerance: int, *, has_several: bool
 ) -> Scheme:
-    """Return the scheme for that many drives or nodes. Without ISA-L, a small store falls back to replication."""
+    """Return the scheme for this number of drives or nodes. Without ISA-L, a small store falls back to copies."""
     scheme = (scheme_for_nodes if has_several else scheme_for)(drives_count, tolerance)
     try:
         require_code(scheme)

@@ -18,13 +18,12 @@ from objstore.replication.scheme import write_quorum
 __all__ = ["Nodes", "Zones", "can_write", "count_by_node", "count_by_zone", "is_safe", "node_of"]
 
 Nodes: TypeAlias = Mapping[DriveId, NodeId]
-"""The node of each drive, if nodes have several. A drive that is not listed is its own failure domain."""
+"""The node of each drive, if any node has several drives. A drive that is not listed is its own failure domain."""
 Zones: TypeAlias = Mapping[DriveId, Zone]
 """The zone of each drive; empty if there is only one zone. Zones guide the choice of handoff drives, not the quorum."""
 
 
 def node_of(drive: DriveId, nodes: Nodes) -> NodeId:
-    """Return the failure domain of a drive."""
     return nodes.get(drive, NodeId(drive))
 
 
@@ -54,7 +53,7 @@ def is_safe(
 def can_write(scheme: Scheme, drives_by_node: Iterable[int], tolerance: int) -> bool:
     """Return whether nodes with these numbers of usable drives can store a block that `is_safe`."""
     drives = sorted(drives_by_node, reverse=True)
-    # The safest placement deals the shards to the nodes in turn.
+    # The safest placement assigns the shards to the nodes round-robin.
     turns = (node for turn in range(scheme.width) for node, n in enumerate(drives) if n > turn)
     shards = sorted(Counter(islice(turns, scheme.width)).values(), reverse=True)
     surviving = sum(shards[min(tolerance, scheme.m) :])

@@ -42,7 +42,7 @@ __all__ = [
 
 
 class OfDrive(msgspec.Struct, frozen=True, array_like=True):
-    """A request about a whole drive, and the base of the others."""
+    """A request for a whole drive, and the base class of the other requests."""
 
     drive: DriveId
 
@@ -99,7 +99,7 @@ class OfPage(OfDirectory, frozen=True):
 
 
 _TIMEOUT_S: Final = 30.0
-"""Enough for the write of a block. Readers try other drives sooner."""
+"""Long enough to write a block. Reads turn to other drives sooner."""
 
 PING: Final = BulkMethod[OfDrive, None]("drive.ping", _TIMEOUT_S)
 USAGE: Final = BulkMethod[OfDrive, DriveUsage]("drive.usage", _TIMEOUT_S)
@@ -113,4 +113,4 @@ PURGE_TRASH: Final = BulkMethod[OfTrash, TrashReport]("drive.purge-trash", _TIME
 TRASH_BYTES: Final = BulkMethod[OfDrive, int]("drive.trash-bytes", _TIMEOUT_S)
 LIST_PAGE: Final = BulkMethod[OfPage, NamePage]("drive.list-page", _TIMEOUT_S)
 LIST_NAMES: Final = BulkMethod[OfDirectory, tuple[str, ...]]("drive.list-names", _TIMEOUT_S)
-"""A whole directory in one response, for nodes at release 0.2.0 or earlier. It fails if the names exceed a frame."""
+"""Lists a whole directory in one response, for nodes of release 0.2.0 or earlier. It fails if the names exceed an RPC frame."""

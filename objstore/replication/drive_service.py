@@ -21,14 +21,13 @@ Response = TypeVar("Response")
 _WithPayload: TypeAlias = tuple[Response, Sequence[Buffer]]
 
 _WHOLE_LISTING_BYTES_MAX: Final = MIB
-"""No larger response fits into a frame."""
+"""A larger response does not fit into an RPC frame."""
 
 
 class DriveService:
-    """The handlers of `drive_calls`."""
+    """The RPC handlers of `drive_calls`. `drives` may change at any time, and must contain only local drives."""
 
     def __init__(self, drives: Drives) -> None:
-        """`drives` may change, and must contain only local drives."""
         self._drives = drives
 
     def register(self, router: Router) -> None:
@@ -55,7 +54,7 @@ class DriveService:
         serve(calls.LIST_NAMES, _list_whole)
 
     def _drive(self, drive_id: DriveId) -> Drive:
-        """Return that drive incarnation. Its slot may hold a replacement by now."""
+        """Find a drive by its incarnation, because its slot may hold a replacement by now."""
         for drive in self._drives.values():
             if drive.drive_id == drive_id:
                 return drive

@@ -1,4 +1,4 @@
-"""Copying an extent with the current ring and scheme, for the rebalancer, transitions and data that cannot be linked."""
+"""Extent copies with the current ring and scheme, for the rebalancer, lifecycle transitions and data that cannot be linked."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ async def copy_extent(
 ) -> Extent:
     """Write the stored bytes of an extent again under a new ID, in constant memory. `part` replaces its part number.
 
-    No extent knows whether it has other names. Every copy therefore gets a linked ID, unless the store cannot have links yet.
+    An extent does not record whether other extents share its files. Every copy therefore gets a linked ID, so that copies of
+    shared data share their files again, unless the feature level does not allow links yet.
     """
     async with aclosing(data.read(old, 0, old.size)) as pieces:
         return await data.write(
@@ -38,7 +39,7 @@ async def copy_extent(
 
 
 async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
-    """Return the extent that `copy_extent` writes if it gets this scheme and all primary drives."""
+    """Return the extent that `copy_extent` would write with this scheme if every shard reached its primary drive."""
     upload = Upload(data.blank(data_id, old.part, scheme, old.size), await _source(data, old))
     upload.size = old.size
     return upload.extent()

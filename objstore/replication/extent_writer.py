@@ -45,10 +45,9 @@ __all__ = ["ExtentWriter", "lives_of", "replaced_shards"]
 
 _BLOCKS_AHEAD_MAX: Final = 2
 _AHEAD_BYTES_MAX: Final = 16 * MIB
-"""The budget of all uploads for blocks that start while an earlier block is still being written. Uploads that start later can
-exceed it by 50%.
+"""The memory that all uploads together may use for additional blocks in flight. Uploads that start later can exceed it by 50%.
 
-A few uploads thus do not wait for the slowest drive at each block, and many uploads use no more memory.
+With few uploads, this avoids waiting for the slowest drive after each block. With many, it adds no memory.
 """
 _TOO_FEW_PLACES: Final = (DriveUnavailable, QuorumNotReached, StorageFull)
 _CLEAN_UP_S: Final = 5.0
@@ -58,8 +57,6 @@ _REMOVE_AGAIN_S: Final = (1.0, 5.0, 30.0)
 
 
 class _Store(Protocol):
-    """What the writer needs of its `DataStore`."""
-
     fallbacks: Fallbacks
 
     @property
@@ -74,7 +71,7 @@ class _Store(Protocol):
 
 
 class ExtentWriter:
-    """Writes the extents of a data store."""
+    """Writes bodies block by block, and removes the shards of failed attempts."""
 
     def __init__(self, data: _Store, background: Background, times: WriteTimes) -> None:
         self._data = data
@@ -87,7 +84,7 @@ class ExtentWriter:
     async def write(
         self, blanks: Sequence[Extent], source: BodyReader, copy_of: CopySource | None
     ) -> Extent:
-        """Store a body with the layout of the first of `blanks` that finds enough drives."""
+        """Store a body. `blanks` are empty extents with the schemes to try, in order, until one finds enough drives."""
         upload = Upload(blanks[0], copy_of, len(blanks) - 1)
         self.uploads_count += 1
         try:
@@ -109,7 +106,7 @@ class ExtentWriter:
             self._background.start(partial(self._remove_upload, upload))
 
     def _may_fall_back(self, upload: Upload, error: BaseException) -> bool:
-        """Where the drives filled up during an upload, a scheme with more bytes would not fit either."""
+        """Return whether to try the next scheme. If the drives filled up during the upload, a larger one would not fit either."""
         if not (
             upload.fallbacks_count and upload.has_failed and isinstance(error, _TOO_FEW_PLACES)
         ):
@@ -129,8 +126,7 @@ class ExtentWriter:
     async def _write_blocks(self, upload: Upload, source: BodyReader) -> None:
         """Write the blocks while reading one ahead. If there are few uploads, several blocks are in flight.
 
-        Blocks are written in the background, because a cancelled upload must wait for its last write before it removes its
-        shards.
+        Blocks are written by background tasks, so that a cancelled upload can wait for them before it removes its shards.
         """
         announced, block_bytes = source.size, upload.blank.block_size
         upload.is_read = announced == 0
@@ -203,8 +199,8 @@ def lives_of(drives: Drives) -> dict[DriveId, DriveId]:
 def _with_replaced(upload: Upload, homes: ShardLocations, drives: Drives) -> list[Misplaced]:
     """Return the misplaced shards, including those on drives that were replaced during the upload.
 
-    The rebuild of a new drive follows the catalog, which does not know the upload yet. Raises `DriveUnavailable` if a block is no
-    longer durable, which can also follow from a new ring with a higher tolerance.
+    The rebuild of a new drive walks the catalog, which does not contain the upload yet. Raises `DriveUnavailable` if a block is
+    no longer durable, after a replacement or because a new ring has a higher tolerance.
     """
     misplaced = upload.misplaced
     for block, before in enumerate(upload.lives):

@@ -21,11 +21,11 @@ from objstore.storage.offline_drive import OfflineDrive
 __all__ = ["Fallbacks", "attempt_id"]
 
 _WARY_S: Final = 15.0
-"""How long uploads avoid a scheme after one found too few drives, which may be full, or silent and not yet known as offline."""
+"""How long uploads avoid a scheme after it failed. Drives may be full, or unresponsive but not yet marked offline."""
 
 
 class Fallbacks:
-    """Decides which schemes are worth an attempt."""
+    """Selects the schemes that the online drives can store and that have not failed recently."""
 
     def __init__(self, drives: Drives, homes: ShardLocations) -> None:
         self._drives = drives
@@ -52,7 +52,7 @@ class Fallbacks:
 
 
 def attempt_id(data_id: DataId, attempt: int) -> DataId:
-    """Return the data ID for an attempt with the same bytes, because shard names are never reused. The first attempt is 0."""
+    """Return a distinct data ID for each attempt of a write, because shard names are never reused. Attempt 0 keeps `data_id`."""
     return DataId(data_id[:-1] + bytes([data_id[-1] ^ attempt])) if attempt else data_id
 
 

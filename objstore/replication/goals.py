@@ -1,8 +1,8 @@
-"""The goal of a cluster's data ring, and the moments at which its erasure code is chosen.
+"""The goal of a cluster's data ring, and the rules for when its erasure code is chosen.
 
 Choosing another code rewrites all large objects. It therefore happens only when the operator asks, when the nodes can no longer
-hold the current code, and while a new cluster is being founded: until it has a bucket and all its founders store data. A control
-store item holds the goal of that period. After it, the ring alone has the goal.
+hold the current code, and during bootstrap, which lasts until the cluster has a bucket and all its initial storage nodes are in
+the ring. During bootstrap a control store item holds the goal. Afterwards only the ring does.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from objstore.replication.scheme import schemes_of
 __all__ = ["TWO_NODES", "default_goal", "end_founding", "founding_item", "next_layout"]
 
 TWO_NODES: Final = "two-nodes"
-"""The operator's name for the empty goal."""
+"""The name under which operators see the empty goal."""
 _FOUNDING_KEY: Final = "data/founding"
 _DEFAULT_NODES_MAX: Final = 5
-"""From six nodes on, 4+2 with one shard per node is as small, and survives two nodes."""
+"""Larger clusters get no default goal, because 4+2 with one shard per node uses as little space and survives two node losses."""
 
 
 def founding_item(choice: str, founders_count: int) -> dict[str, bytes]:
-    """Return the control store item of a new cluster, for a value of `initial_data_tolerance`."""
+    """Return the control store item that holds a new cluster's `initial_data_tolerance` during bootstrap."""
     return {} if choice == TWO_NODES else {_FOUNDING_KEY: f"{choice} {founders_count}".encode()}
 
 
 def default_goal(members: Sequence[Member]) -> str:
-    """Return the goal of a new cluster with these drives, unless the operator chooses one."""
+    """Return the goal that a new cluster with these drives gets if the operator chooses none."""
     nodes, drives = count_domains(members), sum(not member.is_draining for member in members)
     if not (NODES_MIN <= nodes <= _DEFAULT_NODES_MAX and drives > nodes and has_code()):
         return ""
@@ -44,7 +44,7 @@ def default_goal(members: Sequence[Member]) -> str:
 
 
 async def end_founding(control: ControlStore, newest: Ring | None, *, is_chosen: bool) -> None:
-    """Delete the founding item if the period is over, or the operator has chosen a goal."""
+    """Delete the bootstrap item once bootstrap is over or the operator has chosen a goal."""
     if await control.list(_FOUNDING_KEY) and (
         is_chosen or not await _founding_choice(control, newest)
     ):
@@ -74,7 +74,7 @@ async def next_layout(
 async def _founding_goal(
     control: ControlStore, newest: Ring | None, members: Sequence[Member]
 ) -> str | None:
-    """Return the goal for which to choose a code now, or None if the current code stays."""
+    """During bootstrap, return the goal for which to choose a code now. Return None to keep the current code."""
     choice, gate = await _founding_choice(control, newest), FeatureGate(control)
     if not choice or not await gate.is_supported(DATA_GOALS):
         return None
@@ -88,7 +88,7 @@ async def _founding_goal(
 
 
 async def _founding_choice(control: ControlStore, newest: Ring | None) -> str:
-    """Return `initial_data_tolerance` while the cluster is being founded, and otherwise an empty string."""
+    """Return `initial_data_tolerance` during bootstrap, and an empty string afterwards."""
     items = await control.list(_FOUNDING_KEY)
     if not items:
         return ""

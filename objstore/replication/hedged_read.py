@@ -20,9 +20,9 @@ __all__ = ["ReadTimes", "Sources", "hedged_read", "read_enough"]
 T = TypeVar("T")
 WINDOW_S: Final = 60.0
 DELAY_S_MIN: Final = 0.02
-"""Hedging sooner than this costs more than it gains."""
+"""The shortest hedging delay. An earlier second request costs more than it gains."""
 _INITIAL_DELAY_S: Final = 0.2
-"""The delay until there are enough samples."""
+"""The hedging delay while there are too few samples."""
 _SAMPLES_MAX: Final = 1_000
 _SAMPLES_MIN: Final = 20
 _READS_PER_HEDGE: Final = 20
@@ -34,7 +34,7 @@ class ReadTimes:
 
     def __init__(self) -> None:
         self._taken: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)
-        """When each read ended, and how long it took."""
+        """The end time and the duration of each recent read."""
         self._retry_timeout_s = _INITIAL_DELAY_S
         self._update_at_s = 0.0
         self._credit = 1.0
@@ -43,7 +43,7 @@ class ReadTimes:
         self._taken.append((now_s, took_s))
 
     def retry_timeout_s(self, now_s: float) -> float:
-        """Count a read, and return the delay after which it may be hedged."""
+        """Add one read to the hedging budget, and return the delay after which that read may be hedged."""
         self._credit = min(self._credit + 1 / _READS_PER_HEDGE, 2.0)
         if now_s >= self._update_at_s:
             self._update_at_s = now_s + _UPDATE_EVERY_S
@@ -57,7 +57,7 @@ class ReadTimes:
         return self._retry_timeout_s
 
     def may_ask_again(self) -> bool:
-        """Return whether the budget allows another hedged read, and charge it."""
+        """Take one hedged read from the budget, or return False if the budget is used up."""
         if self._credit < 1.0:
             return False
         self._credit -= 1.0
@@ -71,9 +71,9 @@ async def hedged_read(
     retry_timeout_s: float,
     may_ask_again: Callable[[], bool],
 ) -> T:
-    """Return the first successful result, or raise the first error if there is none.
+    """Return the first successful result. If all calls fail, raise the first error.
 
-    `second` is called after `retry_timeout_s`, unless `first` has failed by then; the caller handles that case.
+    `second` starts after `retry_timeout_s` if the budget allows it. If `first` fails before then, the caller must retry.
     """
     results: asyncio.Queue[T | ObjstoreError] = asyncio.Queue()
 
@@ -103,7 +103,7 @@ async def hedged_read(
 
 
 class Sources(NamedTuple):
-    """The shards of a coded read, which needs all `wanted` ones or any `k`."""
+    """The shard numbers for an erasure-coded read. It starts with `first`, and needs all of `wanted` or any `k` shards."""
 
     first: Sequence[int]
     by_preference: Sequence[int]
@@ -119,9 +119,10 @@ async def read_enough(
     times: ReadTimes | None,
     slow_s: float,
 ) -> list[ObjstoreError]:
-    """Read shards into `found` in parallel. Return nothing if that gave enough of them, and else the errors.
+    """Read shards into `found` in parallel. Return an empty list once there are enough, and otherwise the errors.
 
-    Further shards replace those that fail or take `slow_s`, or take the hedging delay of `times`. A slow read can still win.
+    If a read fails, or exceeds `slow_s` or the hedging delay of `times`, another shard is requested. A slow read is not
+    cancelled, and its result still counts.
     """
     clock, batch = asyncio.get_running_loop().time, sources.first
     rest = [shard for shard in sources.by_preference if shard not in batch and shard not in found]

@@ -31,7 +31,7 @@ _SYSTEM_NAME: Final = "libisal.so.2"
 
 
 def require() -> None:
-    """Raise `ImportError` where this machine does not have the library."""
+    """Raise `ImportError` if ISA-L is not installed."""
     _library()
 
 
@@ -42,15 +42,13 @@ def combine(
     shards: Sequence[Buffer],
     take: Callable[[int], Buffer] = bytearray,
 ) -> list[Buffer]:
-    """Compute the `wanted` shards, or the same range of them, from the k shards numbered `sources`.
-
-    `take` allocates the memory of each result.
-    """
+    """Compute a range of the `wanted` shards from that range of the k shards numbered `sources`. `take` allocates the results."""
     ffi, library = _library()
     size = len(shards[0])
     made = [take(size) for _ in wanted]
     with ExitStack() as stack:
-        # Python 3.11 crashes if its garbage collector finds a memoryview that is still exported, as in a frame of a traceback.
+        # Release the buffers explicitly: Python 3.11 crashes if it collects a memoryview that is still exported, as from a
+        # traceback.
         given = [stack.enter_context(ffi.from_buffer(shard)) for shard in shards]
         taken = [stack.enter_context(ffi.from_buffer(shard)) for shard in made]
         library.ec_encode_data(
@@ -88,9 +86,7 @@ def _tables(scheme: Scheme, sources: tuple[int, ...], wanted: tuple[int, ...]) -
 
 @functools.cache
 def _library() -> tuple[Any, Any]:
-    """Return the interface and the library."""
-    # Not at the top: not every machine has the library, and most stores keep copies.
-    import cffi  # noqa: PLC0415 - see above
+    import cffi  # noqa: PLC0415 - not every machine has the library, and stores with only copies do not need it
 
     ffi = cffi.FFI()
     ffi.cdef(_DECLARATIONS)

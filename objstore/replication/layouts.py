@@ -23,19 +23,19 @@ from objstore.placement.shares import find_domains, find_shares
 __all__ = ["FURTHER_DRIVES", "NODES_MIN", "Layout", "choose_layout", "coded_ring", "keep_layout"]
 
 FURTHER_DRIVES: Final = {"node": 0, "node+drive": 1}
-"""For each goal, the drives that may fail in addition to a node."""
+"""For each goal, the number of drives that may fail in addition to one node."""
 NODES_MIN: Final = 3
 _WIDTH_MAX: Final = 12
-"""Each shard costs a file and a seek."""
+"""The widest code. Each shard costs a file and a seek."""
 _NODE_SHARDS_MAX: Final = 3
-"""A node with four drives then has one left to take the shard of a failed drive or node."""
+"""The most shards of a block on one node. A node with four drives then has one left for the shard of a failed drive or node."""
 _MEDIUM_WIDTH_MAX: Final = 6
 _NEARLY: Final = Fraction(98, 100)
-"""A narrower code is preferred if it gives this much of the best capacity."""
+"""A narrower code is preferred if it gives at least this fraction of the best usable capacity."""
 
 
 class Layout(NamedTuple):
-    """The shape of a data ring with a goal."""
+    """The erasure code and the table width of a data ring with a goal."""
 
     code: Scheme
     """The scheme of large objects."""
@@ -62,9 +62,10 @@ def choose_layout(members: Sequence[Member], goal: str) -> Layout | None:
 def keep_layout(
     members: Sequence[Member], goal: str, code: Scheme, *, is_strict: bool
 ) -> Layout | None:
-    """Return the layout of an existing code on changed members, or None if data must be rewritten with another code.
+    """Return the layout of an existing code on changed members, or None if the data must be rewritten with another code.
 
-    Unless `is_strict`, surviving one node is enough: a lost node is usually replaced, and both changes would rewrite all data.
+    Unless `is_strict`, the code only has to survive the loss of one node. A lost node is usually replaced, and changing the code
+    and back would rewrite all data twice.
     """
     if count_domains(members) < NODES_MIN or _count_drives(members) < code.width:
         return None
@@ -80,7 +81,7 @@ def coded_ring(
     layout: Layout,
     retired: Collection[DriveId] = (),
 ) -> Ring | None:
-    """Return the ring with a layout that follows `newest` with the fewest moves, or None if `newest` is that ring."""
+    """Return the ring with `layout` that moves the fewest slots from `newest`, or None if `newest` already matches."""
     code, version = layout.code, 1 if newest is None else newest.version + 1
     if newest is not None:
         shape = (newest.members, newest.width, newest.widest.width, newest.parity, newest.goal)
@@ -94,7 +95,7 @@ def coded_ring(
             staying, previous, partitions_count=DATA_PARTITIONS, width=width, version=version
         )
 
-    # Copies use the first three slots. These are balanced first, or a new node would get only the slots that are added.
+    # Copies use the first three slots. Balance those first, or a new node would get only the added slots.
     grows = newest is not None and newest.width < layout.width
     first = table(table(newest, NODES_MIN) if grows else newest, layout.width)
     wide = b""
@@ -105,7 +106,7 @@ def coded_ring(
 
 
 def _layout(members: Sequence[Member], goal: str, code: Scheme) -> Layout:
-    """The first table is no wider than the nodes that the code was chosen for, so that a new node changes no scheme."""
+    """Choose the first table's width. It is limited to the node count that the code suits, so a new node changes no scheme."""
     nodes = min(count_domains(members), code.width // max(1, code.m - FURTHER_DRIVES[goal]))
     widths = range(NODES_MIN + 1, min(nodes, _MEDIUM_WIDTH_MAX) + 1)
     fitting = [width for width in widths if _in_zone(members, width) < NODES_MIN]
@@ -117,7 +118,7 @@ def _count_drives(members: Sequence[Member]) -> int:
 
 
 def _in_zone(members: Sequence[Member], width: int) -> int:
-    """Return the most shards of a block in one zone, or 0 if there is only one zone."""
+    """Return the most shards of a block that one zone holds, or 0 if there is only one zone."""
     zones = {member.zone for member in members if not member.is_draining}
     return find_domains(members, width=width).zone_cap if len(zones) > 1 else 0
 

@@ -1,8 +1,8 @@
-"""Extent linking: gives the shard files of stored extents further names, so that a copy moves no data.
+"""Extent linking: hard-links the shard files of stored extents under new names, so that a copy moves no data.
 
-A linked extent has its own data ID and its own file names. The filesystem counts the references. It is placed by the newest
-ring and has every shard on its primary drive, exactly like an upload that met no failure. The rebalancer and the rebuild
-therefore need not know about links. If any shard cannot be linked there, nothing is, and the caller copies the bytes.
+A linked extent has its own data ID and file names, and the filesystem counts the references. It is placed by the newest ring and
+has every shard on its primary drive, like an upload without failures. The rebalancer and the rebuild therefore need not know
+about links. If any shard cannot be linked on its primary drive, all links are removed and the caller copies the bytes.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from objstore.tasks import gather, shielded
 __all__ = ["can_link", "link_extents", "remove_links"]
 
 _BATCH_BLOCKS: Final = 2048
-"""The blocks in one request to a drive: 8 GiB at the default block size."""
+"""The most blocks in one link request to a drive: 8 GiB at the default block size."""
 _BATCH_S: Final = 5.0
 _REMOVE_S: Final = 2.0
 """How long the removal of unused links may delay a request. The sweep removes the rest."""
@@ -38,7 +38,7 @@ _log = structlog.get_logger("objstore.data")
 
 
 async def can_link(data: DataStore, extents: Sequence[Extent], *, is_reduced: bool) -> bool:
-    """Return whether the extents have the scheme and the drives that a new write would get. No drive is called."""
+    """Return whether the extents have the scheme and the drives that a new write would get. It does no drive I/O."""
     homes, online = data.locations, data.lives()
     for extent in map(_with_late_shards, extents):
         await homes.catch_up(extent.ring_version)
@@ -47,7 +47,7 @@ async def can_link(data: DataStore, extents: Sequence[Extent], *, is_reduced: bo
             return False
         if (
             data.is_reduced(extent) and not is_reduced
-        ):  # The scheme of large objects can be the reduced one of smaller ones.
+        ):  # The standard scheme of large objects can equal the reduced scheme of smaller ones.
             return False
         for block in range(extent.blocks_count):
             if not all(drive in online for drive in located(homes, extent, block)):
@@ -94,7 +94,7 @@ async def link_extents(
 
 
 async def remove_links(data: DataStore, linked: Sequence[Extent]) -> None:
-    """Remove the names of a result of `link_extents` that was never committed, even if the caller has been cancelled."""
+    """Remove the links of an uncommitted result of `link_extents`, even if the caller has been cancelled."""
 
     async def remove_from(drive_id: DriveId, links: list[ShardLink]) -> None:
         with suppress(ObjstoreError, KeyError):
@@ -124,9 +124,9 @@ async def _link_on(
 
 
 def _with_late_shards(extent: Extent) -> Extent:
-    """Expect the shards that are recorded as missing on their primary drives, because most were only written late.
+    """Treat shards that are recorded as missing as if they were on their primary drives, because most were only written late.
 
-    The link fails if one is absent. Otherwise the new extent keeps the record, so that the repair verifies that shard.
+    Linking fails if such a shard is absent. Otherwise the new extent also records it as missing, so that repair verifies it.
     """
     stored = tuple(entry for entry in extent.misplaced if entry.drive is not None)
     return replace(extent, misplaced=stored) if extent.misplaced else extent

@@ -1,7 +1,4 @@
-"""Shard locations: the data store's interface to the ring, block IDs, and the choice of handoff drives.
-
-The composition root supplies the implementations of the interfaces.
-"""
+"""Shard locations: the data store's interface to the ring (`DataRings` implements it), block IDs and handoff drives."""
 
 from __future__ import annotations
 
@@ -30,10 +27,10 @@ __all__ = [
 ]
 
 Drives: TypeAlias = Mapping[DriveId, Drive]
-"""The drives that can be reached, by id; the mapping may change while it is used."""
+"""The drives by slot. An unreachable drive is absent or an `OfflineDrive`. The mapping can change during any `await`."""
 
 DamageReport: TypeAlias = Callable[[Extent, int, int, ObjstoreError], None]
-"""Called with extent, block, shard and what is wrong with it; must not block."""
+"""Reports a damaged shard with its extent, block number, shard number and error. It must not block."""
 
 
 class Ways(NamedTuple):
@@ -49,7 +46,7 @@ class ShardLocations(Protocol):
 
     @property
     def version(self) -> int:
-        """The version that new extents are placed by."""
+        """The ring version that places new extents."""
         ...
 
     @property
@@ -58,41 +55,36 @@ class ShardLocations(Protocol):
         ...
 
     def schemes_at(self, ring_version: int) -> Schemes:
-        """Return the schemes of a known ring version."""
+        """Raises `RingUnknown` before `catch_up`."""
         ...
 
     @property
     def tolerance(self) -> int:
-        """The number of node losses that a block must survive when it is acknowledged."""
+        """The number of node losses that an acknowledged block must survive."""
         ...
 
     @property
-    def nodes(self) -> Nodes:
-        """The failure domain of each drive."""
-        ...
+    def nodes(self) -> Nodes: ...
 
     @property
     def zones(self) -> Zones: ...
 
     @property
     def leaving(self) -> Collection[DriveId]:
-        """The drives that take no new data and are being emptied."""
+        """The drives that take no new data: draining members and former members."""
         ...
 
     def homes(self, block: bytes, ring_version: int, width: int) -> Sequence[DriveId]:
-        """Return the drives of a block's `width` shards in order, all different, or fewer if the ring is narrower.
-
-        Raises `RingUnknown` before `catch_up`.
-        """
+        """Return a block's `width` distinct drives in order, or fewer if the ring is narrower. Raises like `schemes_at`."""
         ...
 
     async def catch_up(self, ring_version: int) -> None:
-        """Wait until this process knows a ring version. Raises `Unavailable`."""
+        """Load a ring version if this process does not have it yet. Raises `Unavailable`."""
         ...
 
 
 def block_id(data_id: DataId, part: int, block: int) -> bytes:
-    """Return the name of a block, which the ring hashes. Linked data has the name of its origin, and so the same drives."""
+    """Return the key that the ring hashes for a block. Linked data uses the key of its origin, and so gets the same drives."""
     data_id, part = origin_of(data_id, part)
     return b"".join((data_id, part.to_bytes(4, "big"), block.to_bytes(4, "big")))
 
@@ -116,7 +108,7 @@ def shard_ids(extent: Extent, block: int) -> list[ShardId]:
 
 
 def handoff_drives(drives: Drives, homes: Sequence[DriveId], block: bytes) -> list[DriveId]:
-    """Return the other drives in an order that differs by block, which spreads the load of a failed drive."""
+    """Return the drives outside `homes`. The order differs by block, which spreads the load of a failed drive."""
     return sorted(
         (drive for drive in drives if drive not in homes),
         key=lambda drive: xxhash.xxh3_64_digest(block + drive.encode()),

@@ -27,11 +27,11 @@ class ExtentPlacement(NamedTuple):
 
     is_at_home: bool
     lost: int
-    """The shards that its worst block has lost permanently; at least `m` if one more node failure would lose data."""
+    """The most shards that any block has lost permanently. It is at least `m` if one more node failure would lose data."""
 
 
 def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
-    """Return the leaving drives that cannot be read."""
+    """Return the draining and former members that are offline. Their shards count as permanently lost."""
     return frozenset(
         slot
         for slot in homes.leaving
@@ -42,7 +42,7 @@ def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
 def standing_of(
     extent: Extent, homes: ShardLocations, gone: Collection[DriveId]
 ) -> ExtentPlacement:
-    """Compare an extent's placement with the newest ring. Both rings must be known."""
+    """Compare an extent's placement with the newest ring. The extent's own ring version must be loaded."""
     if extent.ring_version == homes.version and not (gone or extent.misplaced):
         return ExtentPlacement(is_at_home=True, lost=0)
     lost, is_at_home = 0, True
@@ -78,7 +78,7 @@ def as_placed_by(extent: Extent, homes: ShardLocations) -> Extent:
 def left_behind(
     before: Extent, after: Extent, homes: ShardLocations
 ) -> dict[DriveId, list[ShardId]]:
-    """Return the shards that nothing refers to when `after` is recorded instead of `before`."""
+    """Return, by drive, the shard files that become unreferenced when the catalog replaces `before` with `after`."""
     found: dict[DriveId, list[ShardId]] = {}
     for block in range(before.blocks_count):
         places = zip(

@@ -1,4 +1,4 @@
-"""Concurrent calls within limits, for the blocks and extents that are healed at once."""
+"""Concurrent calls with a limit on their number and total weight, used to repair or move several blocks or extents at once."""
 
 from __future__ import annotations
 
@@ -22,15 +22,12 @@ async def in_parallel(
     weigh: Callable[[Item], int] = lambda _: 0,
     weight_max: int = 0,
 ) -> list[T]:
-    """Like `tasks.gather`, but start the calls in order, and limit the number and the total weight of the running ones.
-
-    An item that exceeds `weight_max` runs alone.
-    """
+    """Like `tasks.gather`, but start the calls in order and within both limits. An item heavier than `weight_max` runs alone."""
     results: list[Any] = []
     running: dict[asyncio.Future[T], tuple[int, int]] = {}
 
     async def finish_some() -> int:
-        """Return the weight of the calls that ended."""
+        """Wait until at least one call has finished, store the results, and return the total weight of the finished calls."""
         done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
         for task in done:
             results[running[task][0]] = task.result()

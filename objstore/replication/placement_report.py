@@ -35,7 +35,7 @@ __all__ = [
 _BALANCED_MIN: Final = 0.8
 """The report warns if less than this fraction of the raw capacity can be filled evenly."""
 _FIRST_FULL: Final = 1.05
-"""Drives that fill within this factor of the first one are named with it."""
+"""The report also names drives that become full within this factor of the first one."""
 
 
 class RingCapacity(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,18 +54,18 @@ class ZoneTolerance(msgspec.Struct, frozen=True, kw_only=True):
 
     zones: tuple[Zone, ...]
     data: tuple[Zone, ...]
-    """Fully written objects would be unreadable."""
+    """Losing one of these zones makes fully written objects unreadable."""
     recent_writes: tuple[Zone, ...]
-    """Objects that have only their write quorum would be unreadable."""
+    """Losing one makes objects unreadable that have only their write quorum."""
     catalog: tuple[Zone, ...]
-    """A metadata partition would lose its majority."""
+    """Losing one leaves a metadata partition without a majority."""
     etcd: tuple[Zone, ...]
     new_writes: tuple[Zone, ...]
-    """The remaining nodes could not form a write quorum for data."""
+    """Losing one leaves too few nodes for a write quorum for data."""
 
     @property
     def is_readable(self) -> bool:
-        """Whether the catalog and all fully written data stay readable without any one zone."""
+        """Whether the catalog and all fully written data stay readable after the loss of any one zone."""
         return not (self.data or self.catalog or self.etcd)
 
 
@@ -77,7 +77,7 @@ class PlacementReport(msgspec.Struct, frozen=True, kw_only=True):
     zones: ZoneTolerance | None = None
     """None if all nodes are in one zone."""
     lines: tuple[str, ...] = ()
-    """The same as sentences, with remedies."""
+    """The report as sentences for operators, with remedies."""
 
 
 async def placement_report(
@@ -87,10 +87,7 @@ async def placement_report(
     is_reduced: bool = False,
     etcd_addresses: Collection[str] = (),
 ) -> PlacementReport:
-    """Describe a data ring, which may be the result of a dry run, together with the current metadata ring.
-
-    `etcd_addresses` are the peer addresses of the nodes that run an etcd member.
-    """
+    """Describe a current or planned data ring and the metadata ring. `etcd_addresses` are the nodes that run an etcd member."""
     records = (await list_nodes(control)).values()
     addresses = {record.node_id: record.address for record in records}
     nodes = await nodes_of(control, slot_of)
@@ -128,7 +125,7 @@ async def placement_report(
 def ring_capacity(
     ring: Ring, capacities: Mapping[DriveId, int], scheme: Scheme
 ) -> RingCapacity | None:
-    """Return how much fits on a ring, or None if the capacity of an active drive is unknown. Pure."""
+    """Return the capacity of a ring with this scheme, or None if that of an active drive is unknown. Pure."""
     sizes = {m.drive: capacities.get(m.drive, 0) for m in ring.members if not m.is_draining}
     if not all(sizes.values()):
         return None
@@ -171,7 +168,7 @@ def zone_tolerance(
         z: Counter(m.node for m in data.members if m.zone == z and not m.is_draining) for z in zones
     }
     every = sum(drives.values(), Counter[NodeId]())
-    # A block with only its write quorum survives `tolerance` nodes, or as many shards.
+    # A block with only its write quorum survives the loss of `tolerance` nodes, or of that many shards.
     recent = breaking(
         Quorum(q.places, max(q.needed, len(q.places) - data.tolerance)) for q in stored
     )

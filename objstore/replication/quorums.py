@@ -29,11 +29,11 @@ __all__ = [
 
 Kind: TypeAlias = Literal["node", "drive", "zone", "drive_after_node"]
 UNLIMITED: Final = 4
-"""More losses than copies or catalog replicas survive."""
+"""The limit of a quorum that no loss of some kind can break. It exceeds the losses that copies or catalog replicas survive."""
 
 
 class Place(NamedTuple):
-    """The failure domains of a shard, a replica or a vote. A loss of a kind whose field is empty does not affect it."""
+    """The failure domains of a shard, a replica or a vote. If a field is empty, losses of that kind do not affect the place."""
 
     drive: str = ""
     node: str = ""
@@ -54,7 +54,7 @@ class Quorum(NamedTuple):
         return Quorum(tuple(p for p in self.places if getattr(p, kind) != domain), self.needed)
 
     def limit(self, kind: Kind) -> int:
-        """Return how many losses of a kind are survived, whichever they are, or -1 if the quorum is not met."""
+        """Return how many losses of this kind the quorum survives in the worst case, or -1 if it is not met now."""
         spare = len(self.places) - self.needed
         if spare < 0:
             return -1
@@ -77,7 +77,7 @@ def stored_schemes(ring: Ring, *, is_reduced: bool = False) -> set[Scheme]:
 
 
 def is_writable(ring: Ring, drives_by_node: Collection[int]) -> bool:
-    """Return whether nodes with these numbers of usable drives can store objects of any size, if need be as fallback copies."""
+    """Return whether nodes with these numbers of usable drives can store objects of any size, if necessary as fallback copies."""
     schemes = schemes_of(ring)
     needed = [schemes.small] if schemes.has_goal else [schemes.small, schemes.large]
     return all(can_write(scheme, drives_by_node, ring.tolerance) for scheme in needed)
@@ -98,13 +98,13 @@ def ring_quorums(
 
 
 def layout_quorums(ring: Ring, schemes: Iterable[Scheme]) -> set[Quorum]:
-    """Return the quorums of a ring whose drives all work."""
+    """Return the quorums of a ring, assuming that all its drives are online."""
     return ring_quorums(
         ring, schemes, {m.drive: Place(m.drive, m.node, m.zone) for m in ring.members}
     )
 
 
 def layout_limit(ring: Ring, kind: Kind, *, is_reduced: bool = False) -> int:
-    """Return how many losses the data of a balanced ring survives if all its drives work."""
+    """Return how many losses of a kind the data of a balanced ring survives, assuming that all its drives are online."""
     quorums = layout_quorums(ring, stored_schemes(ring, is_reduced=is_reduced))
     return min(quorum.limit(kind) for quorum in quorums)

@@ -26,7 +26,7 @@ Response = TypeVar("Response")
 
 
 class RemoteDrive:
-    """One incarnation of a drive that another node serves."""
+    """One incarnation of a drive on another node."""
 
     def __init__(self, drive_id: DriveId, peer: BulkClient) -> None:
         self.drive_id = drive_id

@@ -58,13 +58,13 @@ from objstore.tasks import gather
 __all__ = ["BLOCKS_AT_ONCE", "BlockRepair"]
 
 BLOCKS_AT_ONCE: Final = 3
-"""The blocks of one extent that a rebuild or a migration has in flight."""
+"""The most blocks of one extent that a rebuild or a migration has in flight."""
 _SLOW_S: Final = 10.0
-"""After this time, further shards stand in for the sources that have not responded."""
+"""After this time, other shards are requested in addition to the sources that have not responded."""
 
 
 class BlockRepair:
-    """One repair of one block."""
+    """The state of one attempt to repair a block."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class BlockRepair:
         self._drives = drives
         self._lost_drives = lost_drives
         self._expected: frozenset[DriveId] = frozenset()
-        """The only drives to write to, during a drive rebuild; otherwise empty."""
+        """During a drive rebuild, the drives that are being rebuilt. No other drive is written. Otherwise empty."""
         self._name = block_id(extent.data_id, extent.part, block)
         width = extent.scheme.width
         self._homes = tuple(homes.homes(self._name, extent.ring_version, width))
@@ -116,7 +116,7 @@ class BlockRepair:
         return self._misplaced()
 
     async def _run_fast_path(self) -> None:
-        """Write the shards that belong on the expected drives, or that have to move. It raises before it writes anything."""
+        """Write only the shards of the rebuilt drives, or those that move. A bad source raises before any data is written."""
         due = [
             shard
             for shard, place in enumerate(self._places)
@@ -148,7 +148,7 @@ class BlockRepair:
             await self._place(shard, new, self._candidates(shard, is_good=True))
 
     async def _link(self, shard: int) -> bool:
-        """Rebuild a shard of a linked copy without reading it, if its drive has got the bytes under another name."""
+        """Rebuild a shard of a linked copy by linking it to its origin, if the drive has that file. Return whether it did."""
         place, shard_id = self._places[shard], self._ids[shard]
         if place is not None and place in self._expected and shard_id.origin != shard_id:
             with suppress(KeyError, ObjstoreError):
@@ -189,7 +189,7 @@ class BlockRepair:
     async def _fetch_block(
         self, shards: list[int], good: dict[int, ShardHeader]
     ) -> tuple[ShardHeader, dict[int, Buffer]]:
-        """Return a header, and the payloads of the k nearest of these shards that can be read."""
+        """Return a shard header, and the payloads of the k nearest readable shards among `shards`."""
         order, k = self._nearest(shards), self._extent.scheme.k
         for shard in order:
             header = good.get(shard) or await self._examine(shard, is_header_enough=True)
@@ -234,7 +234,10 @@ class BlockRepair:
             await write(shard)
 
     def _in_safe_order(self, wanted: list[int], good: Container[int]) -> Iterator[int]:
-        """Yield the shards to write. An intact shard stays where it is if another one cannot leave its primary drive."""
+        """Yield the shards to write, so that each drive is vacated before it gets another shard. Then undo unsafe moves.
+
+        An intact shard stays where it is if its primary drive holds another shard that cannot move.
+        """
         before, pending = list(self._places), list(wanted)
 
         def sharing(shard: int) -> set[int]:
@@ -246,11 +249,11 @@ class BlockRepair:
             pending.remove(shard)
             if shard not in good or sharing(shard).issubset(pending):
                 yield shard
-        # Shards that trade places go back if one of them could not move. The sweep removes their new copies.
+        # If shards swap drives and one could not move, the others keep their old locations. The sweep removes the new copies.
         moved = [shard for shard in wanted if shard in good]
         while crowded := [s for s in moved if self._places[s] != before[s] and sharing(s)]:
             self._places[crowded[0]] = before[crowded[0]]
-        # They also go back if a node would hold too many, because its own shards could not leave it.
+        # All moves are also undone if the block would survive fewer node losses, because a node's own shards could not leave it.
         unmoved = [before[s] if s in moved else place for s, place in enumerate(self._places)]
         stored = [place for place in unmoved if place]
         is_possible = len(set(stored)) == len(stored)
@@ -258,7 +261,7 @@ class BlockRepair:
             self._places = unmoved
 
     def _nodes_survived(self, places: list[DriveId | None]) -> int:
-        """Count only up to the tolerance, which is what the status promises during a rebalance."""
+        """Return how many node losses the block survives, up to the tolerance, which is what status promises in a rebalance."""
         held = {s: [at] for s, at in enumerate(places) if at and at not in self._lost_drives}
         return sum(
             is_safe(self._extent.scheme, held, self._nodes, n + 1) for n in range(self._tolerance)
@@ -299,7 +302,7 @@ class BlockRepair:
         }
 
     def _too_few(self, count: int, offline: list[Unavailable]) -> ObjstoreError:
-        """Return an error that says whether the block is lost or only temporarily unavailable."""
+        """Return `Unavailable` if offline drives could supply the missing shards, and otherwise `UnreadableData`."""
         needed = self._extent.scheme.k
         if count + len(offline) >= needed:
             return offline[0]
@@ -314,7 +317,7 @@ class BlockRepair:
     def _recode(
         self, header: ShardHeader, payloads: dict[int, Buffer], wanted: list[int]
     ) -> dict[int, Buffer]:
-        """Return the wanted shards and the data shards, after a check of the block checksum."""
+        """Return the wanted shards and the data shards. Raises `UnreadableData` if a coded block fails its checksum."""
         scheme = self._extent.scheme
         missing = sorted({*range(scheme.k), *wanted} - payloads.keys())
         shards = payloads | rebuild(scheme, payloads, missing, BUFFERS.take)

@@ -38,7 +38,7 @@ __all__ = [
 ]
 
 SMALL_BYTES_MAX: Final = 512 * KIB
-"""Bodies up to this size do not get the scheme of large objects."""
+"""Bodies up to this size get the small or the medium scheme."""
 COPIED_BYTES_MAX: Final = 128 * KIB
 
 _COPIES_NODES_MAX: Final = 5
@@ -52,20 +52,20 @@ _SCHEMES: Final = (
     (2, Scheme(1, 1)),
     (1, Scheme(1, 0)),
 )
-"""Domains needed, scheme; widest first."""
+"""The default scheme for each minimum number of failure domains, widest first."""
 
 
 class Schemes(NamedTuple):
-    """The schemes of one ring."""
+    """The redundancy schemes of one ring, by object size and storage class."""
 
     small: Scheme
-    """Always copies."""
+    """This scheme always uses full copies."""
     medium: Scheme
     large: Scheme
     reduced: Scheme
     """`REDUCED_REDUNDANCY` for large objects."""
     has_goal: bool = False
-    """The codes were chosen for a goal. Uploads then fall back to `small`, and handed-off shards return to their drives."""
+    """Whether the codes were chosen for a goal. Uploads then fall back to `small`, and handoff shards return to their drives."""
 
     @classmethod
     def of(cls, large: Scheme) -> Schemes:
@@ -84,7 +84,6 @@ class Schemes(NamedTuple):
         return scheme_of_reduced(usual) if usual.k > 1 else Scheme(1, min(usual.m, 1))
 
     def of_class(self, *, is_reduced: bool) -> Scheme:
-        """Return the scheme of large objects in a storage class."""
         return self.reduced if is_reduced else self.large
 
 
@@ -92,20 +91,21 @@ def schemes_of(ring: Ring) -> Schemes:
     if not ring.parity:
         return Schemes.of(scheme_for(ring.width))
     medium, large = scheme_for(ring.width), Scheme(ring.widest.width - ring.parity, ring.parity)
-    # An extent tells its class only by its scheme, so the two differ unless the standard one is smaller.
+    # Only the scheme shows an extent's storage class, so the reduced one differs from the standard one unless that uses less
+    # space.
     reduced = min(scheme_of_reduced(medium), large, key=lambda one: one.width / one.k)
     return Schemes(scheme_of_small(medium), medium, large, reduced, has_goal=True)
 
 
 def scheme_for(domains_count: int, tolerance: int = 1) -> Scheme:
-    """Return the default scheme for that many failure domains (drives, nodes or zones)."""
+    """Return the default scheme for this number of failure domains (drives, nodes or zones)."""
     check(domains_count > 0, "a store needs a drive")
     domains_count = _without_handoffs(domains_count, tolerance)
     return next(scheme for domains_min, scheme in _SCHEMES if domains_count >= domains_min)
 
 
 def scheme_for_nodes(nodes_count: int, tolerance: int = 1) -> Scheme:
-    """Return the default scheme for that many nodes. Erasure coding starts at six.
+    """Return the default scheme for this number of nodes. Erasure coding starts at six.
 
     With fewer, each added or removed node would change the scheme, and all data would have to be rewritten.
     """
@@ -114,7 +114,7 @@ def scheme_for_nodes(nodes_count: int, tolerance: int = 1) -> Scheme:
 
 
 def _without_handoffs(domains_count: int, tolerance: int) -> int:
-    """With tolerance 2 a write may need all its shards, so two domains must be free to take those of two failed ones."""
+    """With tolerance 2, reserve two domains for handoff, because a write may then need all its shards despite two failures."""
     return (
         domains_count if tolerance == 1 else max(domains_count - tolerance, min(domains_count, 3))
     )
@@ -131,12 +131,11 @@ def scheme_of_reduced(scheme: Scheme) -> Scheme:
 
 
 def scheme_of_class(usual: Scheme, *, is_reduced: bool) -> Scheme:
-    """Return the scheme of a storage class, given the standard scheme."""
     return scheme_of_reduced(usual) if is_reduced else usual
 
 
 def scheme_of_small(scheme: Scheme) -> Scheme:
-    """Return the copies that survive as many losses as a scheme."""
+    """Return the scheme of full copies that survives as many losses as `scheme`."""
     return Scheme(1, scheme.m)
 
 
@@ -147,7 +146,7 @@ def _most_on_node(ring: Ring, scheme: Scheme) -> int:
 
 
 def describe_ring(ring: Ring, domain: str, *, is_reduced: bool = False) -> str:
-    """Like `describe`, for any data ring."""
+    """Like `describe`, but also for a ring that puts several shards on a node."""
     scheme = schemes_of(ring).of_class(is_reduced=is_reduced)
     on_node = _most_on_node(ring, scheme)
     if on_node == 1:

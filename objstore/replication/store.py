@@ -69,19 +69,19 @@ from objstore.tasks import gather
 __all__ = ["READ_PIECE_BYTES", "BodyReader", "DataStore"]
 
 READ_PIECE_BYTES: Final = 4 * MIB
-"""The size of a read from a drive. Each read costs a thread handoff, but a download holds two pieces in memory."""
+"""The size of a read from a drive. Smaller reads need more thread switches, but a download holds two pieces in memory."""
 _BUSY_PIECE_BYTES: Final = 2 * MIB
 _BUSY_BYTES_MIN: Final = 24 * MIB
-"""When clients hold this much, pieces are smaller, so that downloads still fit into the buffer pool."""
+"""When downloads hold this many bytes, pieces get smaller, so that they still fit into the buffer pool."""
 _CACHED_PIECE_BYTES: Final = 1 * MIB
 """The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
 _LENT_BYTES_MAX: Final = 128 * MIB
-"""A limit for the pieces that clients have not consumed yet. Above it, pieces are small and there is no read-ahead."""
+"""When downloads hold this many bytes that clients have not consumed, pieces get very small and read-ahead stops."""
 _CROWD_PIECE_BYTES: Final = 128 * KIB
 _STRIPE_BYTES_MAX: Final = 12 * MIB
-"""A download reads this much of a coded block at once, from all its shards in parallel."""
+"""The most bytes of an erasure-coded block that a download reads at once, from its shards in parallel."""
 _STRIPES_BYTES_MAX: Final = 64 * MIB
-"""The downloads share this budget for such reads. Without a share of it, a download reads one shard at a time."""
+"""The memory that all downloads share for such reads. A download that gets no share reads one shard at a time."""
 
 
 class DataStore:
@@ -112,7 +112,7 @@ class DataStore:
         self._block_bytes = block_bytes
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX
-        """Bodies up to this size do not get the scheme of large objects."""
+        """Bodies up to this size get the small or the medium scheme."""
         self._lent_bytes = 0
         self._downloads_count = 0
         self._background = Background()
@@ -134,7 +134,6 @@ class DataStore:
 
     @property
     def drives(self) -> Drives:
-        """The drives of all nodes that can be reached."""
         return self._drives
 
     @property
@@ -143,25 +142,23 @@ class DataStore:
 
     @property
     def streams_count(self) -> int:
-        """The uploads and downloads that are in flight."""
         return self._writer.uploads_count + self._downloads_count
 
     def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
-        """Return the scheme for a new body of this size."""
         return self._homes.schemes.for_size(
             size, is_reduced=is_reduced, large_above=self.copied_bytes_max
         )
 
     def schemes_to_try(self, size: int, *, is_reduced: bool) -> list[Scheme]:
-        """Return that scheme, and then its fallbacks."""
+        """Return the scheme for a new body of this size, followed by its fallbacks."""
         schemes, usual = self._homes.schemes, self.scheme_of(size)
         found = [self.scheme_of(size, is_reduced=is_reduced), usual]
         return list(dict.fromkeys([*found, schemes.small] if schemes.has_goal else found))
 
     def is_reduced(self, extent: Extent) -> bool:
-        """Return whether an extent is meant to have reduced redundancy. Its ring must be known.
+        """Return whether an extent is meant to have reduced redundancy. Its ring version must be loaded.
 
-        The standard scheme of its ring does not count, so two copies on two drives get more when the store grows.
+        A scheme that was standard in that ring is not reduced, so two copies on two drives gain redundancy when the store grows.
         """
         if extent.marks:
             return REDUCED_MARK in extent.marks
@@ -171,12 +168,12 @@ class DataStore:
         return extent.scheme != schemes.for_size(extent.size, large_above=self.copied_bytes_max)
 
     def blank(self, data_id: DataId, part: int, scheme: Scheme, size: int | None) -> Extent:
-        """Return the empty extent with which the write of a body of this size starts."""
+        """Return the empty extent that starts the write of a body of this size."""
         block_bytes = block_size_for(scheme, self._block_bytes, size)
         return Extent(data_id, part, 0, block_bytes, scheme, self._homes.version)
 
     def upload_block_bytes(self) -> int:
-        """Return the memory that an upload needs for each of its blocks. A wide code adds parity, or stretches the block."""
+        """Return the memory that an upload needs for each block. A wide code needs 50% more, for parity or a stretched block."""
         size = block_size_for(self._homes.schemes.large, self._block_bytes)
         return size * 3 // 2 if size > self._block_bytes else self._block_bytes
 
@@ -192,7 +189,7 @@ class DataStore:
     ) -> Extent:
         """Store a body durably and return its extent. If too few nodes are available, it gets a fallback scheme and a mark.
 
-        Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the
+        Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. After an error or a cancellation, the
         shards that were already written are removed. Writes with `copy_of` share their files with other copies of that data.
         """
         size = source.size
@@ -213,9 +210,9 @@ class DataStore:
         return msgspec.structs.replace(extent, misplaced=(mark, *extent.misplaced))
 
     def marked(self, extent: Extent) -> Extent:
-        """Return an extent with a mark exactly if it still has a fallback scheme, or shards must return from handoff drives.
+        """Return the extent with a repair mark if it has a fallback scheme or shards to move back, and otherwise without one.
 
-        They must only in a ring with a goal, whose handoff drives are on nodes that hold other shards of the block.
+        Shards must leave handoff drives only in a ring with a goal, where those drives' nodes hold other shards of the block.
         """
         shards = extent.misplaced_shards
         is_away = self._homes.schemes.has_goal and any(entry.drive for entry in shards)
@@ -275,7 +272,6 @@ class DataStore:
         )
 
     def _bounded(self, piece_bytes: int) -> int:
-        """Limit the size of the next piece by the memory that downloads hold."""
         if self._lent_bytes >= _LENT_BYTES_MAX:
             return _CROWD_PIECE_BYTES
         if self._lent_bytes >= _BUSY_BYTES_MIN:
@@ -286,13 +282,13 @@ class DataStore:
         self, reader: BlockReader, extent: Extent, start: int, stop: int
     ) -> list[Buffer]:
         if self._ways is not None and extent.scheme.k > 1:
-            return []  # Most shards are remote, and the local ones can stand in for some of them.
+            return []  # Most shards are remote, and a whole-block read can decode some of them from the local ones.
         block, offset, size = _piece(extent, start, stop, self._bounded(_CACHED_PIECE_BYTES))
         piece = reader.read_cached(block, start=offset, length=size)
         return [] if piece is None else [piece]
 
     def _needs_read_ahead(self, reader: BlockReader, extent: Extent, start: int) -> bool:
-        """Tell whether memory allows read-ahead, and the page cache lacks the byte at `start`."""
+        """Return whether memory allows read-ahead, and the byte at `start` is not in the page cache."""
         if self._lent_bytes >= _LENT_BYTES_MAX:
             return False
         return not self._cached_pieces(reader, extent, start, start + 1)
@@ -316,11 +312,11 @@ class DataStore:
         return await self._reader(extent).read(block, start=offset, length=length)
 
     async def discard(self, extent: Extent) -> None:
-        """Move the shards of an extent to the trash, as far as their drives can be reached."""
+        """Move the shards of an extent to the trash, on all reachable drives."""
         await self.remove(extent)
 
     async def remove(self, extent: Extent, *, at_once: bool = False) -> tuple[DriveId, ...]:
-        """Move the shards to the trash, including late ones that were never recorded. Return the drives that still hold some."""
+        """Trash the shards, including unrecorded late ones, or delete them `at_once`. Return the drives that still hold some."""
         await self._homes.catch_up(extent.ring_version)
         stored = tuple(entry for entry in extent.misplaced if entry.drive is not None)
         by_drive = _shards_by_drive(self._homes, msgspec.structs.replace(extent, misplaced=stored))
@@ -336,7 +332,7 @@ class DataStore:
         return lives_of(self._drives)
 
     def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """Report the shards on drives that were replaced since `before`.
+        """Report as damaged the shards on drives that were replaced since `before`, an earlier result of `lives`.
 
         Call it after the commit, because the rebuild of the new drive may already have passed the extent's catalog row.
         """

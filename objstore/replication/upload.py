@@ -18,11 +18,11 @@ __all__ = ["CopySource", "Upload"]
 
 
 class CopySource(NamedTuple):
-    """The extent whose bytes a write repeats."""
+    """The extent that a write copies."""
 
     extent: Extent
     cluster_id: str
-    """A cluster backup changes layouts without changing IDs. Its restore has a new cluster ID, and so derives other ones."""
+    """Salts the IDs of copies. A cluster backup changes layouts but not IDs, so a restored store must derive different IDs."""
 
 
 class Upload:
@@ -33,23 +33,21 @@ class Upload:
         if copy_of is not None:
             self.blank = msgspec.structs.replace(blank, data_id=_copy_id(copy_of, blank))
         self.fallbacks_count = fallbacks_count
-        """The schemes that are left if this one fails."""
+        """The number of schemes that are left to try if this one fails."""
         self.has_failed = False
-        """A block did not become durable."""
         self.is_read = False
-        """The source has no more bytes."""
+        """Whether the source has been read to its end."""
         self.next_block: Buffer = b""
-        """The bytes that are read, and wait for the earlier blocks."""
+        """A block that has been read and waits for earlier blocks to finish."""
         self.size = 0
         self.blocks_count = 0
         self.misplaced: list[Misplaced] = []
         self.lives: list[Mapping[DriveId, DriveId]] = []
         """The drive incarnation in each slot when the write of each block began."""
         self.pending: deque[tuple[Pending[tuple[Misplaced, ...]], Buffer]] = deque()
-        """Blocks that are being written, in their order, and their bytes."""
+        """The block writes in flight, in order, each with its bytes."""
 
     def add(self, size: int) -> int:
-        """Count a block and return its index."""
         self.size += size
         self.blocks_count += 1
         return self.blocks_count - 1
@@ -63,7 +61,6 @@ class Upload:
             self.pending.popleft()
 
     def extent(self) -> Extent:
-        """Return the extent of all blocks so far."""
         return msgspec.structs.replace(self.blank, size=self.size, misplaced=tuple(self.misplaced))
 
     def durable_extent(self) -> Extent:
@@ -75,8 +72,8 @@ class Upload:
 def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:
     """Return a linked ID for the bytes of a source in the layout of `copy` (`docs/formats/shard.md`).
 
-    Its origin depends only on the first write of the data and on that layout. The copies of all names therefore have the same
-    drives and identical files, which the drives store once.
+    The ID's origin depends only on the first write of the data and on that layout. Copies of all extents that share the data
+    therefore get the same drives and identical files, which the drives store once.
     """
     source, salt = copy_of
     origin, part = origin_of(source.data_id, source.part)
@@ -85,6 +82,6 @@ def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:
 
 
 def _layout_tag(extent: Extent, cluster_id: str) -> int:
-    """Return 80 bits, which leave the timestamp of an ID unchanged."""
+    """Return an 80-bit hash of the layout. XOR with it leaves the timestamp of a data ID unchanged."""
     layout = f"{cluster_id}/{extent.scheme.k}+{extent.scheme.m}/{extent.block_size}"
     return xxhash.xxh3_128_intdigest(layout.encode()) >> 48

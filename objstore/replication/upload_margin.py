@@ -1,8 +1,8 @@
-"""The upload margin: the free space above a drive's reserve that moves of intact data leave to uploads.
+"""The upload margin: free space above a drive's reserve, which jobs that move intact data must leave for uploads.
 
-A step of a move starts only if each of its target drives keeps the margin. A step that gives a drive back as much as it takes may
-borrow from the margin, because a nearly full store could otherwise never make room. The loan is at most half of the most space
-that the drive has had under the current ring, because shared data gives nothing back until its last name has moved.
+A step of a move starts only if each of its target drives keeps the margin. A step that frees as much on a drive as it writes may
+use part of the margin, because a nearly full store could otherwise never be rebalanced. It may go down to half of the drive's
+peak free space under the current ring, because shared data frees nothing until its last link has moved.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ __all__ = ["MarginReached", "UploadMargin"]
 
 _USAGE_S: Final = 2.0
 _USELESS_BYTES: Final = 8 * MIB
-"""A drive with less space above its reserve has no margin to protect."""
+"""A drive with less free space above its reserve has no margin to protect."""
 _OVERLAP: Final = 8
-"""Steps overlap only while this multiple of their bytes fits, because other nodes may be writing to the drive too."""
+"""Steps run concurrently only while this multiple of their bytes fits, because other nodes may write to the drive too."""
 
 
 class MarginReached(Exception):
-    """A step was not started. Nothing was written."""
+    """A step was rejected before it wrote anything, because a drive would lose its upload margin."""
 
 
 class UploadMargin:
-    """Admits the steps of one job."""
+    """Admission control for the steps of one job that moves data."""
 
     def __init__(self, data: DataStore) -> None:
         self._data = data
@@ -54,11 +54,11 @@ class UploadMargin:
         self._admitting = asyncio.Lock()
         self._step_ended = asyncio.Event()
         self.most: dict[DriveId, tuple[int, int]] = {}
-        """For each drive, the latest ring version and the most space that was measured under it."""
+        """For each drive, the latest ring version and the peak free space that was measured under it."""
         self.sharing: Mapping[str, int] = {}
-        """How many drives share the filesystem of each drive."""
+        """For each drive, the number of drives on its filesystem."""
         self.shortages: dict[DriveId, tuple[int, int]] = {}
-        """For each drive that refused a step: the space that the smallest one needs, and how much of it was missing."""
+        """For each drive that rejected a step: the space that the smallest such step needs, and how much of it was missing."""
 
     async def is_ample(self, size_bytes: int) -> bool:
         """Return whether every drive could take this many bytes and keep its margin."""
@@ -78,7 +78,7 @@ class UploadMargin:
                 async with asyncio.timeout(_USAGE_S):
                     usage = await self._data.drives[slot].usage()
                 space = usage.free_bytes - usage.reserve_bytes
-                # With erasure coding, a drive takes at most half of an upload.
+                # The margin is twice as large for copies, because with erasure coding a drive stores at most half of an upload.
                 margin = default_reserve_bytes(usage.total_bytes) * (
                     1 + (locations.schemes.large.k == 1)
                 )
@@ -89,11 +89,11 @@ class UploadMargin:
         return found
 
     def note_space(self, slot: DriveId, ring_version: int, space: int) -> None:
-        """Record a measurement of this process or of an earlier one."""
+        """Update the peak free space with a measurement, which may come from before a restart."""
         self.most[slot] = max((ring_version, space), self.most.get(slot, (0, 0)))
 
     async def rehome(self, extent: Extent) -> Extent:
-        """Like `DataStore.rehome`, for the blocks that the margin admits."""
+        """Like `DataStore.rehome`, but move only the blocks that the margin allows."""
         seen = as_placed_by(extent, self._data.locations)
         move = partial(self.repair, seen, is_migration=True)
         moved = await in_parallel(seen.misplaced_blocks, move, BLOCKS_AT_ONCE)
@@ -127,7 +127,7 @@ class UploadMargin:
             return tuple(entry for entry in extent.misplaced if entry.block == block)
 
     async def _link(self, slot: DriveId, shard_id: ShardId) -> bool:
-        """Link a shard to the file that a drive has under another name, if any. Writing the shard then takes no space."""
+        """Link a shard to its origin if the drive has that file, so that it needs no space. Return whether it did."""
         with suppress(KeyError, ObjstoreError):
             await self._data.drives[slot].link([(shard_id.origin, shard_id)])
             return True
@@ -135,10 +135,10 @@ class UploadMargin:
 
     @asynccontextmanager
     async def rewriting(self, old: Extent, new: Extent) -> AsyncIterator[None]:
-        """Admit the replacement of `old` by `new`, or raise `MarginReached`. Data that has lost all redundancy passes."""
+        """Admit the replacement of `old` by `new`, or raise `MarginReached`. Data without any redundancy left is exempt."""
         is_exempt = self._lost_shards(old, range(old.blocks_count)) >= max(1, old.scheme.m)
         needs = {} if is_exempt else self._bytes(new)
-        # A drive that has its last shard of the copy under another name has the earlier ones too.
+        # If a drive has its last shard of the copy under another name, it has the earlier ones too.
         last = {
             place: shard_id
             for block in range(new.blocks_count)
@@ -148,14 +148,14 @@ class UploadMargin:
             if place is not None
         }
         frees = self._bytes(old)
-        # A wide code takes a little from many drives, to which the rewrites of other objects give more back.
+        # A wide code adds a little to many drives, and the rewrites of other objects free more than that on them.
         if self._data.locations.schemes.has_goal and sum(needs.values()) < frees.total():
             frees |= Counter(needs)
         async with self._step(needs, frees, last):
             yield
 
     def _lost_shards(self, extent: Extent, blocks: Iterable[int]) -> int:
-        """Return how many shards the worst of these blocks lacks."""
+        """Return the most shards that any of these blocks has lost."""
         locations = self._data.locations
         gone = {None, *gone_for_good(self._data.drives, locations)}
         return max(
@@ -198,7 +198,7 @@ class UploadMargin:
         others: Counter[DriveId],
         shards: Mapping[DriveId, ShardId],
     ) -> bool:
-        """Return False if the answer depends on the bytes of the `others` in flight. Raises `MarginReached`."""
+        """Return False if the step must wait for the `others` in flight. Raises `MarginReached` if it cannot fit."""
         lacking, is_clear = {}, True
         for slot, (space, margin) in (await self.measure(needs)).items():
             most, floor, count = self.most[slot][1], margin, self.sharing.get(slot, 1)

@@ -42,7 +42,7 @@ class Send(msgspec.Struct, frozen=True):
 
 
 class BlockWrite:
-    """The state of one block write."""
+    """The state machine of one block write."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class BlockWrite:
         self._stored: dict[int, list[DriveId]] = {}
         self._errors: list[ObjstoreError] = []
         self._is_lost: bool | None = None
-        """Cached, because a stored shard does not change it."""
+        """Caches `is_lost`, which a successful shard write cannot change."""
 
     def start(self) -> tuple[Send, ...]:
         """Return the first writes: each shard to its primary drive, or to a handoff drive if the ring has too few."""
@@ -114,13 +114,13 @@ class BlockWrite:
 
     @property
     def is_durable(self) -> bool:
-        """Tell whether the block may be acknowledged."""
+        """Whether the block may be acknowledged."""
         recorded = {shard: [at] for shard in self._stored if (at := self._location(shard))}
         return is_safe(self._scheme, recorded, self._nodes, self._tolerance)
 
     @property
     def is_lost(self) -> bool:
-        """Tell whether the block can no longer become durable."""
+        """Whether the block can no longer become durable."""
         if self.is_settled:
             return not self.is_durable
         if self._is_lost is None:
@@ -140,7 +140,7 @@ class BlockWrite:
         return tuple(Misplaced(block, n, d) for n, d in drives if d is None or d != self._home(n))
 
     def strays(self) -> tuple[Send, ...]:
-        """Return the stored shards that the extent does not refer to: duplicates on handoff drives."""
+        """Return the stored shards that the extent does not reference, which are duplicates on handoff drives."""
         return tuple(send for send in self.stored() if send.drive != self._location(send.shard))
 
     def wanted(self) -> tuple[Send, ...]:
@@ -158,7 +158,7 @@ class BlockWrite:
         )
 
     def failure(self) -> ObjstoreError:
-        """Return the error of a write that did not become durable: the drives' own error if they agree on it."""
+        """Return a drive's own error if all failures were `StorageFull` or the block has one shard, else a quorum error."""
         if self._errors and all(isinstance(error, StorageFull) for error in self._errors):
             return self._errors[-1]
         if len(self._errors) == 1 and self._scheme.width == 1:
@@ -191,9 +191,9 @@ class BlockWrite:
         return (send,)
 
     def _take_handoff(self) -> DriveId:
-        """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone.
+        """Take the handoff drive whose node has the fewest shards, then the fewest failures, then the least used zone.
 
-        A node on which another shard adds no safety comes last, and before it one that is slow and has stored nothing.
+        Nodes on which another shard adds no safety come last. Just before them come slow nodes that have stored nothing.
         """
         if not (self._nodes or self._zones):
             return self._spares.pop()

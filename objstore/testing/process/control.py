@@ -38,7 +38,6 @@ class ControlHandler:
         }
 
     def start(self) -> None:
-        """Start accepting requests."""
         loop = asyncio.get_running_loop()
 
         def submit(message: dict[str, Any]) -> None:

@@ -55,7 +55,6 @@ class OwnerLink:
             self._connection.sendall(json.dumps(message).encode() + b"\n")
 
     def listen(self) -> None:
-        """Receive requests until the owner exits."""
         with suppress(OSError), self._connection, self._connection.makefile("rb") as lines:
             for line in lines:
                 if line.endswith(b"\n"):  # otherwise the owner exited in the middle of it
