@@ -6,9 +6,9 @@ checks share no code with the computation of tables. A wrong table therefore can
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from enum import Enum
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,8 +20,6 @@ from objstore.placement.ring import Ring
 from objstore.placement.shares import Domains, find_domains, find_shares
 
 __all__ = ["Rule", "Violation", "validate", "validate_change"]
-
-T = TypeVar("T")
 
 
 class Rule(Enum):
@@ -97,17 +95,17 @@ def _check_rows(ring: Ring, domains: Domains | None) -> Iterator[Violation]:
 
 
 def _check_row(homes: Sequence[Member], domains: Domains | None) -> Iterator[tuple[Rule, str]]:
-    for member, times in _count(homes).items():
+    for member, times in Counter(homes).items():
         if times > 1:
             yield Rule.DISTINCT_DRIVES, f"drive {member.drive} occupies {times} slots"
         if member.is_draining:
             yield Rule.NOT_DRAINING, f"drive {member.drive} is draining"
     if domains is None:
         return
-    for node, times in _count(member.node for member in homes).items():
+    for node, times in Counter(member.node for member in homes).items():
         if times > domains.node_cap:
             yield Rule.NODE_SPREAD, f"node {node} holds {times}, at most {domains.node_cap}"
-    for zone, times in _count(member.zone for member in homes).items():
+    for zone, times in Counter(member.zone for member in homes).items():
         if times > domains.zone_cap:
             yield Rule.ZONE_SPREAD, f"zone {zone} holds {times}, at most {domains.zone_cap}"
 
@@ -120,10 +118,3 @@ def _check_balance(ring: Ring, domains: Domains) -> Iterator[Violation]:
         if not shares.low[index] <= load <= shares.high[index]:
             drive, share = ring.members[index].drive, float(shares.exact[index])
             yield Violation(Rule.BALANCE, f"drive {drive} holds {load} slots, share {share:.2f}")
-
-
-def _count(things: Iterable[T]) -> dict[T, int]:
-    counts: dict[T, int] = {}
-    for thing in things:
-        counts[thing] = counts.get(thing, 0) + 1
-    return counts
