@@ -51,10 +51,24 @@ def test_no_module_is_named_after_nothing(files) -> None:
     ]
 
 
-STORAGE_LAYERS = tuple(
-    f"objstore/{name}/"
-    for name in ("cluster", "consensus", "drives", "metadata", "policy", "sqlite", "storage")
+OLDER_PROSE = tuple(
+    f"objstore/{name}"
+    for name in (
+        *(
+            "admin/",
+            "api/",
+            "cli/",
+            "config/",
+            "console/",
+            "iam/",
+            "jobs/",
+            "machine.py",
+            "membership/",
+        ),
+        *("model/", "observability/", "rpc/", "s3/", "server/", "service/", "testing/"),
+    )
 )
+"""The packages whose comments are rewritten when their code changes. Remove one as soon as it passes."""
 NONSTANDARD = re.compile(
     r"\b(whoever|somebody|nobody|anybody|everybody|catalogues?|anew|under way|takes? note|patience"
     r"|look-ups?|keeper|tell whether|he|his|him)\b",
@@ -62,12 +76,53 @@ NONSTANDARD = re.compile(
 )
 
 
-def test_storage_layers_use_standard_terms(root, files) -> None:
+def lines_of(root, paths):
+    """Yield the place and the text of each line in the Python and Markdown files among `paths`."""
+    for path in paths:
+        if path.endswith((".py", ".md")):
+            for number, line in enumerate((root / path).read_text("utf-8").splitlines(), 1):
+                yield f"{path}:{number}", line.strip()
+
+
+def test_the_source_uses_standard_terms(root, files) -> None:
     """Name the actor, and write catalog, again, in flight, record, timeout, lookup and coordinator."""
-    assert not [
-        f"{path}:{number}: {line.strip()}"
-        for path in files
-        if path.startswith(STORAGE_LAYERS) and path.endswith((".py", ".md"))
-        for number, line in enumerate((root / path).read_text(encoding="utf-8").splitlines(), 1)
-        if NONSTANDARD.search(line)
-    ]
+    paths = [p for p in files if p.startswith("objstore/") and not p.startswith(OLDER_PROSE)]
+    paths += [p for p in files if p.startswith("objstore/testing/process/")]
+    assert not [(at, line) for at, line in lines_of(root, paths) if NONSTANDARD.search(line)]
+
+
+WITH_SNAPSHOTS = (
+    *(f"objstore/{name}/" for name in ("admin", "api", "cli", "console", "iam", "iceberg", "jobs")),
+    *(f"objstore/{name}/" for name in ("model", "policy", "s3", "server", "service", "testing")),
+    *(f"objstore/metadata/{name}" for name in ("sqlite/", "state_machine/", "DESIGN.md")),
+    *(f"objstore/metadata/{name}.py" for name in ("catalog", "lookups", "routing")),
+    *(f"objstore/integrity/{name}" for name in ("scrub/", "remedies.py", "store_")),
+)
+"""The code that handles bucket snapshots or Iceberg's table snapshots, where the word needs no qualifier."""
+QUALIFIED_SNAPSHOT = re.compile(r"\b(bucket|table|etcd|VM|filesystem) snapshot", re.IGNORECASE)
+FOREIGN_SNAPSHOT = re.compile(
+    r"InstallSnapshot|snapshot_follows|message\.snapshot\b|snapshot: ReplicaImage"  # the released wire format
+    r"|objstore_metadata_snapshot_rows"  # a released metric
+    r'|"[.#]snapshots?"'  # the directories of file servers
+    r"|a snapshot, in Raft|replica image \| snapshot"  # the definitions of our term
+)
+OTHER_SNAPSHOT = re.compile(
+    r"\b(raft|raft-style|partition|replica|catalog|database|consistent)('s)?[ _]snapshot"
+    r"|snapshot[ _](transfer|sender|receiver|of (a|the) (partition|catalog|database))",
+    re.IGNORECASE,
+)
+
+
+def test_a_snapshot_is_a_bucket_snapshot(root, files) -> None:
+    """Write replica image, control-store dump, database copy or read transaction. Qualify the snapshots of other systems."""
+    paths = [p for p in files if p.startswith(("objstore/", "docs/", "ARCHITECTURE.md"))]
+    found = []
+    for at, line in lines_of(root, paths):
+        if "snapshot" in line.lower():
+            rest = QUALIFIED_SNAPSHOT.sub("", FOREIGN_SNAPSHOT.sub("", line))
+            may_be_bare = at.startswith((*WITH_SNAPSHOTS, "docs/", "ARCHITECTURE.md"))
+            if OTHER_SNAPSHOT.search(rest) or ("snapshot" in rest.lower() and not may_be_bare):
+                found.append((at, line))
+    assert not found
+    named = [p for p in paths if p.startswith("objstore/") and "snapshot" in p]
+    assert not [p for p in named if not p.startswith(WITH_SNAPSHOTS) or OTHER_SNAPSHOT.search(p)]

@@ -123,7 +123,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
 async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
     copy = ControlReplica(str(path.parent), path)
     try:
-        await copy.install_snapshot(items, revision)
+        await copy.load_dump(items, revision)
     finally:
         copy.close()
 

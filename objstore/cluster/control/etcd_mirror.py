@@ -250,7 +250,7 @@ class EtcdMirror:
                     known = self.dump()
                 except (apsw.Error, CorruptRecord):
                     known = ControlDump.of(*await self._source.dump())
-                await replica.install_snapshot(known.items, known.revision)
+                await replica.load_dump(known.items, known.revision)
                 reader = ControlReader(path)
             except BaseException:
                 replica.close()
@@ -633,7 +633,7 @@ class EtcdMirror:
 
     async def _replace(self, known: ControlDump, found: ControlDump) -> None:
         self._set_state(_CHANGING)
-        await self._replica.install_snapshot(found.items, found.revision)
+        await self._replica.load_dump(found.items, found.revision)
         self._reloads += known.items != found.items
         self._last_write = max((item.revision for item in found.items.values()), default=0)
         self._advance(found.revision)

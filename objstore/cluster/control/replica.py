@@ -104,7 +104,7 @@ class ControlReplica:
         self.failure = None
         await self._run(lambda: self._writer.replace(items, changes))
 
-    async def install_snapshot(self, items: Mapping[str, Item], revision: int) -> None:
+    async def load_dump(self, items: Mapping[str, Item], revision: int) -> None:
         """Overwrite the replica with `items` and drop its change history. Do nothing if it already holds exactly those items."""
 
         def install() -> None:

@@ -174,7 +174,7 @@ class ReplicatedControlStore:
             if name not in self._replicas or self._replicas[name].failure is not None:
                 if name in self._full():
                     self._waiting_for_space.add(name)
-                await self._install_snapshot(name, path)
+                await self._load_dump(name, path)
             self._waiting_for_space.discard(name)
             members = tuple(name if m == instead_of else m for m in self.members)
             if name not in members:
@@ -183,7 +183,7 @@ class ReplicatedControlStore:
                 await self._raise_term_if_needed()
                 await self._change_members(members)
 
-    async def _install_snapshot(self, name: str, path: Path) -> None:
+    async def _load_dump(self, name: str, path: Path) -> None:
         """Overwrite a replica with the control store's current contents.
 
         If the replica ran out of disk space, reuse its open file, because reopening the file would need free space.

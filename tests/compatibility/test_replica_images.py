@@ -1,4 +1,4 @@
-"""The partition snapshot format: tables, columns and their order. Nodes of different versions compare its digests."""
+"""The replica image format: tables, columns and their order. Nodes of different versions compare its digests."""
 
 from __future__ import annotations
 
