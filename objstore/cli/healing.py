@@ -1,4 +1,4 @@
-"""The text for the progress of a rebuild or a rebalance."""
+"""The text for the progress of background jobs."""
 
 from __future__ import annotations
 
@@ -8,9 +8,17 @@ from objstore.cli.output import format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
+    from objstore.admin.activity import OtherJob
     from objstore.jobs.heal_progress import HealProgress
 
-__all__ = ["duration_text", "progress_text"]
+__all__ = ["duration_text", "progress_text", "work_text"]
+
+
+def work_text(job: OtherJob) -> str:
+    """Return the text that follows a job's state in `status` and `job list`."""
+    if job.progress:
+        return f": {progress_text(job.progress)}"
+    return "" if job.left is None else f", {job.left} remaining"
 
 
 def progress_text(progress: HealProgress) -> str:

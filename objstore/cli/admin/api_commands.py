@@ -13,7 +13,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.healing import progress_text
+from objstore.cli.healing import work_text
 from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
@@ -131,12 +131,6 @@ async def _space(client: AdminClient) -> dict[str, Any]:
     return {name: getattr(found, name) for name in names if found and name in api.raw(found)}
 
 
-def _work_left(job: api.OtherJob) -> str:
-    if job.progress:
-        return f": {progress_text(job.progress)}"
-    return "" if job.left is None else f", {job.left} remaining"
-
-
 def _status_lines(
     cluster: api.Cluster, activity: api.Activity, *, is_stopped: bool = False
 ) -> Iterator[str]:
@@ -150,7 +144,7 @@ def _status_lines(
         yield f"{name}: {problem}"
     for job in (*activity.jobs, *activity.other_jobs):
         if job.is_running:
-            left = _work_left(job)
+            left = work_text(job)
             yield f"Job {job.name} {'waits for the server' if is_stopped else 'is running'}{left}"
         if job.error:
             yield f"Job {job.name} failed and is being retried: {job.error}"

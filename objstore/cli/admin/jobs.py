@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.healing import work_text
 from objstore.cli.options import hidden_alias
-from objstore.cli.output import echo
+from objstore.cli.output import echo_response
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -27,8 +29,50 @@ def job() -> None:
 
     \b
     Examples:
+      objstore-node job list
       objstore-node job resume all
     """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    job,
+    "list",
+    "List the background work of all nodes, with its progress.\n\nEach node counts a queue up to 1,000 entries.",
+    "  objstore-node job list",
+    reads=True,
+)
+async def list_jobs(client: AdminClient, *, is_json: bool) -> None:
+    activity = await api.get(client, api.Activity, "activity")
+    work, lines, busy = [], [], "waiting" if client.has_store_open else "running"
+    for one in (*activity.jobs, *activity.other_jobs):
+        needs_row = not one.parts or (one.error and not any(part.error for part in one.parts))
+        for part in [one, *one.parts] if needs_row else one.parts:
+            if part.is_running or part.is_paused or part.error:
+                state = "paused" if part.is_paused else "failing" if part.error else busy
+                row = {
+                    "name": one.name,
+                    "subject": "" if part is one else part.name,
+                    "state": state,
+                }
+                work.append(
+                    row | {key: getattr(part, key) for key in ("done", "total", "left", "error")}
+                )
+                lines += _lines(part, **row)
+    lines = lines or ["No background work is in progress."]
+    lines += [f"Node {node} did not respond, so its work is missing." for node in activity.silent]
+    lines += ["The server is stopped, so no job advances."] if client.has_store_open else []
+    echo_response(api.raw(activity) | {"work": work}, lines, is_json=is_json)
+
+
+def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]:
+    done = f", {part.done}" + (f" of {part.total}" if part.total else "") + " done"
+    text = (
+        subject
+        + (done if (part.done or part.total) and not part.progress else "")
+        + work_text(part)
+    )
+    row = f"{name:<18} {state:<8} {text.lstrip(',: ')}".rstrip()
+    return [row, f"  {part.error}"] if part.error else [row]
 
 
 @admin_command(
@@ -42,10 +86,11 @@ def job() -> None:
 @click.argument(
     "kinds", metavar="KIND...", nargs=-1, required=True, type=click.Choice([*_KINDS, "all"])
 )
-async def resume_jobs(client: AdminClient, kinds: tuple[str, ...]) -> None:
+async def resume_jobs(client: AdminClient, kinds: tuple[str, ...], *, is_json: bool) -> None:
     response = await client.api("POST", "resume", {"kinds": _KINDS if "all" in kinds else kinds})
     paused = ", ".join(response["paused"])
-    echo(f"Still paused: {paused}" if paused else "No jobs are paused.")
+    line = f"Still paused: {paused}" if paused else "No jobs are paused."
+    echo_response(response, [line], is_json=is_json)
 
 
 resume: Final = hidden_alias(resume_jobs, "resume")
