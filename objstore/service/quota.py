@@ -40,7 +40,7 @@ class QuotaService:
     async def put_bucket_quota(self, call: Call, request: PutBucketQuotaInput) -> EmptyOutput:
         """Set the limits. A bucket that exceeds them keeps its objects. Raises `AccessDenied` unless the caller is root."""
         if not call.identity.is_root:
-            raise AccessDenied
+            raise AccessDenied("Only root can set quotas.")
         quota = None if request.quota == Quota() else request.quota
         await self._registry.update(call.bucket, quota=quota)
         return EmptyOutput()

@@ -1,4 +1,4 @@
-"""The client of the admin commands: sends requests as root to the running server, or else opens the store briefly itself.
+"""The client of the admin commands: sends requests to the running server. With the root keys, it opens a stopped store itself.
 
 Both paths deliver the same signed request to the same application, so a command behaves the same either way. On a stopped
 store no background job runs, except one that the command starts with `AdminClient.run_job`.
@@ -18,13 +18,15 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import SplitResult, quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
+from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
 from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.clock import SystemClock
+from objstore.config.minio.variables import MinioVariables
 from objstore.config.root_keys import RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
@@ -72,16 +74,28 @@ _CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
 """The server writes control characters as references, most of which XML 1.0 parsers reject."""
 _NOT_OBJSTORE: Final = "the response is not from an objstore S3 endpoint"
 _KEYS_IN_ENVIRONMENT: Final = "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY"
+_STOPPED: Final = "a stopped store opens only with --data and the root keys, without --profile"
 
 
 @asynccontextmanager
 async def administration(
-    dirs: Sequence[Path], *, url: str | None, config: Path | None, is_reading: bool = False
+    dirs: Sequence[Path],
+    *,
+    url: str | None,
+    config: Path | None,
+    profile: str | None = None,
+    is_reading: bool = False,
 ) -> AsyncIterator[AdminClient]:
     """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
     flags = {"dirs": tuple(dirs)} if dirs else {}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
-    keys = _root_keys(settings)
+    keys = None if profile is not None else stored_root_keys(settings.access, settings.storage.dirs)
+    if keys is None and profile is None:
+        access = replace(settings.access, **MinioVariables(os.environ).root_keys())
+        settings, keys = replace(settings, access=access), stored_root_keys(access, ())
+    if keys is None:
+        yield await _connect(settings, url, config, aws_credentials(profile))
+        return
     served_at = url or own_url(os.environ, config)
     send = _over_http(served_at, is_verified=url is not None)
     client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
@@ -107,6 +121,31 @@ async def administration(
         yield AdminClient(keys, _in_process(node.app), start_job=start_job)
 
 
+async def _connect(
+    settings: Settings, url: str | None, config: Path | None, aws: Credentials | None
+) -> AdminClient:
+    """Connect to a running server without the configured root keys."""
+    has_target = bool(url or config or settings.storage.dirs)
+    url = aws.url if aws and not has_target else url
+    served_at = url or own_url(os.environ, config)
+    if url is None and _is_store(settings) and not any(map(_is_served, settings.storage.dirs)):
+        stopped = StartupError("no server uses the store", next_step=f"start it; {_STOPPED}")
+        raise stopped if aws else _no_root_keys(settings)
+    for keys in [aws] if aws else trial_credentials(has_target=has_target):
+        send = _over_http(served_at, is_verified=url is not None, ca_file=keys.ca_file)
+        client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
+        try:
+            arn = (await client("sts", "GetCallerIdentity")).findtext(".//Arn")
+        except (OSError, http.client.HTTPException, RequestError, ValueError) as error:
+            if aws:
+                raise _connection_error(served_at, error, aws.source) from error
+            continue
+        if url or not await _is_other_store(client, settings.storage.dirs):
+            client.identity = f"{arn} ({keys.access_key} from {keys.source})"
+            return client
+    raise _no_root_keys(settings)
+
+
 async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
     """Return whether --data names a store other than the server's, such as a restored copy with the same root keys."""
     try:
@@ -116,7 +155,7 @@ async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
         return False
 
 
-def _connection_error(url: str, error: Exception) -> StartupError:
+def _connection_error(url: str, error: Exception, source: str = "") -> StartupError:
     if next_step := tls_next_step(url, str(error)):
         return StartupError(f"{url} requires TLS", next_step=next_step)
     if isinstance(error, RequestError) and error.code in _BUSY:
@@ -124,32 +163,34 @@ def _connection_error(url: str, error: Exception) -> StartupError:
             f"{url} does not serve requests now: {error}",
             next_step="try again later, or use another node if it belongs to a cluster",
         )
+    if isinstance(error, RequestError) and source:
+        step = "correct them or --url; for the root keys, pass --data without --profile, or unset the AWS_* variables"
+        return StartupError(f"{url} did not accept the keys from {source}: {error}", next_step=step)
     if isinstance(error, RequestError):
         return StartupError(
             f"{url} did not accept the root credentials: {error}",
             next_step=f"check that this is the server's S3 endpoint, and that --data, --config or {_KEYS_IN_ENVIRONMENT} "
             "belong to that server",
         )
-    return StartupError(
-        f"cannot connect to {url}: {error}", next_step="start the server, or correct --url"
-    )
+    step = "start the server, or correct --url" + (f"; {_STOPPED}" if source else "")
+    return StartupError(f"cannot connect to {url}: {error}", next_step=step)
 
 
-def _root_keys(settings: Settings) -> RootKeys:
-    keys = stored_root_keys(settings.access, settings.storage.dirs)
-    if keys is not None:
-        return keys
+def _no_root_keys(settings: Settings) -> StartupError:
     if _is_store(settings):
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
         step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
     else:
         where = "root credentials not found"
-        step = f"pass the data directories with --data or the server's settings file with --config, or set {_KEYS_IN_ENVIRONMENT}"
-    raise StartupError(where, next_step=step)
+        step = (
+            "pass the data directories with --data (`--data data` after `make run`) or the server's settings file with "
+            f"--config, or set {_KEYS_IN_ENVIRONMENT}. A running server also accepts the AWS_* variables or --profile"
+        )
+    return StartupError(where, next_step=step)
 
 
 def _is_store(settings: Settings) -> bool:
-    return any((directory / IDENTITY_NAME).exists() for directory in settings.storage.dirs)
+    return any(os.access(directory / IDENTITY_NAME, os.F_OK) for directory in settings.storage.dirs)
 
 
 def _require_store(settings: Settings) -> None:
@@ -180,11 +221,11 @@ def _require_free(settings: Settings, url: str) -> None:
 
 
 class AdminClient:
-    """Sends requests to a store as root. An error response raises `RequestError`."""
+    """Sends requests to a store. An error response raises `RequestError`."""
 
     def __init__(
         self,
-        keys: RootKeys,
+        keys: RootKeys | Credentials,
         send: _Send,
         *,
         host: str = _HOST,
@@ -197,13 +238,14 @@ class AdminClient:
         self._start_job = start_job
         self.has_store_open = start_job is not None
         """Whether this process opened the store itself, because no server runs."""
+        self.identity = f"{keys.access_key}, the configured root access key"
 
     def signed_with(self, access_key: str, secret_key: str) -> AdminClient:
-        keys = replace(self._keys, access_key=access_key, secret_key=Secret(secret_key))
+        keys = Credentials(access_key, Secret(secret_key), "")
         return AdminClient(keys, self._send, host=self._host)
 
     def derived_secret(self, access_key: str) -> str:
-        """Return a secret key that only root can compute again. The hash is slow, because the root key may be a password."""
+        """Return a secret key that only the caller can compute again. The hash is slow, because its key may be a password."""
         root, salt = self._keys.secret_key.reveal(), f"objstore derived secret {access_key}"
         return hashlib.pbkdf2_hmac("sha256", root.encode(), salt.encode(), 200_000, 20).hex()
 
@@ -240,7 +282,8 @@ class AdminClient:
         names: list[str] = []
         query = first = f"max-buckets={_PAGE_ITEMS}"
         while True:
-            page = _document(await self._signed("s3", Message("GET", "/", query, {}, b"")))
+            response = await self._signed("s3", Message("GET", "/", query, {}, b""))
+            page = _document(response, "s3:ListAllMyBuckets")
             names += [one.text or "" for one in page.iterfind("Buckets/Bucket/Name")]
             token = page.findtext("ContinuationToken")
             if not token:
@@ -253,7 +296,9 @@ class AdminClient:
             raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
         status, response = await self._signed("s3", Message(method, f"/{name}", query, {}, body))
         if status >= http.client.BAD_REQUEST:
-            _document((status, response))
+            verb = "Create" if method == "PUT" and not query else method.title()
+            action = f"{'objstore' if query == 'quota' else 's3'}:{verb}Bucket{query.title()}"
+            _document((status, response), action)
         return response
 
     async def api(
@@ -289,7 +334,7 @@ class AdminClient:
         return await self._send(message._replace(headers=headers))
 
 
-def _document(response: tuple[int, bytes]) -> ET.Element:
+def _document(response: tuple[int, bytes], action: str = "") -> ET.Element:
     """Parse an XML response and strip its namespaces. Raises `RequestError` for an error response."""
     status, text = response
     text = _CONTROL_REFERENCE.sub(lambda found: printable(chr(int(found[1]))).encode(), text)
@@ -302,13 +347,15 @@ def _document(response: tuple[int, bytes]) -> ET.Element:
     if status < http.client.BAD_REQUEST:
         return document
     message, detail = document.findtext(".//Message", ""), document.findtext("Detail")
+    if action and message == "Access Denied":  # S3 does not name the permission.
+        detail = f"you need the {action} permission"
     raise RequestError(
         document.findtext(".//Code", ""), f"{message} ({detail})" if detail else message
     )
 
 
 def signed_headers(
-    keys: RootKeys, service: str, message: Message, *, now: Instant, host: str = _HOST
+    keys: RootKeys | Credentials, service: str, message: Message, *, now: Instant, host: str = _HOST
 ) -> Mapping[str, str]:
     """Return the headers of a request that is signed for a service."""
     signer = ClientSigner(
@@ -321,6 +368,8 @@ def signed_headers(
         "x-amz-content-sha256": digest,
         "x-amz-date": signer.timestamp,
     }
+    if isinstance(keys, Credentials) and keys.token:
+        signed["x-amz-security-token"] = keys.token
     is_bare = message.query and "=" not in message.query
     query = f"{message.query}=" if is_bare else message.query
     authorization = signer.authorization(message.method, message.path, query, signed, digest)
@@ -328,11 +377,11 @@ def signed_headers(
     return {**signed, **length, "authorization": authorization}
 
 
-def _over_http(url: str, *, is_verified: bool) -> _Send:
+def _over_http(url: str, *, is_verified: bool, ca_file: str | None = None) -> _Send:
     server = urlsplit(url)
 
     async def send(message: Message) -> tuple[int, bytes]:
-        connection = _connection(server.scheme, server.netloc, is_verified=is_verified)
+        connection = _connection(server, ca_file, is_verified=is_verified)
         connection.timeout = message.timeout_s
         try:
             target = f"{message.path}?{message.query}" if message.query else message.path
@@ -345,15 +394,17 @@ def _over_http(url: str, *, is_verified: bool) -> _Send:
     return send
 
 
-def _connection(scheme: str, netloc: str, *, is_verified: bool) -> http.client.HTTPConnection:
+def _connection(
+    to: SplitResult, ca_file: str | None, *, is_verified: bool
+) -> http.client.HTTPConnection:
     """Open a connection. The local server's certificate is not verified, because it names another host."""
-    if scheme != "https":
-        return http.client.HTTPConnection(netloc)
-    context = client_context()
+    if to.scheme != "https":
+        return http.client.HTTPConnection(to.netloc)
+    context = client_context(ca_file=ca_file)
     if not is_verified:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    return http.client.HTTPSConnection(netloc, context=context)
+    return http.client.HTTPSConnection(to.netloc, context=context)
 
 
 def _in_process(app: NodeApp) -> _Send:

@@ -24,7 +24,7 @@ P = ParamSpec("P")
 
 _SHARED: Final = """
 
-Uses the running server, or opens the data directories itself if the server is stopped.
+Uses the root keys if it finds them, and otherwise the AWS_* variables. With the root keys, it also works on a stopped store.
 """
 
 
@@ -49,19 +49,20 @@ def admin_command(
         is_silent = "is_json" not in signature(function).parameters
 
         @wraps(function)
-        def run(
-            *, data: tuple[Path, ...], url: str | None, config: Path | None, **given: Any
-        ) -> int:
+        def run(*, data: tuple[Path, ...], **given: Any) -> int:
+            where = {name: given.pop(name) for name in ("url", "config", "profile")}
             is_reading = bool(given.get("dry_run")) or (reads(given) if callable(reads) else reads)
             reports_success = is_silent and given.pop("is_json")
             work: Callable[..., Awaitable[int | None]] = partial(function, **given)
-            code = _run(work, data, url, config, reads=is_reading)
+            code = _run(work, data, is_reading=is_reading, **where)
             if reports_success and code == 0:
                 echo('{"ok": true}')
             return code
 
         text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
-        decorated = config_option(json_option(run))
+        decorated = click.option(
+            "--profile", metavar="NAME", help="Use the keys of this AWS profile."
+        )(config_option(json_option(run)))
         decorated = click.option(
             "--url", metavar="URL", help="S3 endpoint of the server.  [default: from the settings]"
         )(decorated)
@@ -79,23 +80,20 @@ def admin_command(
 
 
 def _run(
-    work: Callable[[AdminClient], Awaitable[int | None]],
-    data: tuple[Path, ...],
-    url: str | None,
-    config: Path | None,
-    *,
-    reads: bool,
+    work: Callable[[AdminClient], Awaitable[int | None]], data: tuple[Path, ...], **options: Any
 ) -> int:
     import asyncio  # noqa: PLC0415 - see the module docstring
 
     from objstore.cli.admin.client import administration  # noqa: PLC0415
 
     async def main() -> int:
-        async with administration(data, url=url, config=config, is_reading=reads) as client:
+        async with administration(data, **options) as client:
             try:
                 return await work(client) or 0
             except RequestError as error:
                 echo(f"{error.code}: {error}", err=True)
+                if error.code == "AccessDenied":
+                    echo(f"The request was sent as {client.identity}.", err=True)
                 return 1
             except UnicodeEncodeError:
                 echo("InvalidArgument: An argument is not valid UTF-8.", err=True)

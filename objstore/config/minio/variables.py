@@ -147,7 +147,7 @@ class MinioVariables:
             "ignore_unknown_roles": True,
             "bucket_directories": True,
             **{name: value for name, value in optional.items() if value},
-            **self._root_keys(),
+            **self.root_keys(),
             **self._kms(),
         }
 
@@ -182,7 +182,7 @@ class MinioVariables:
         matching = [key for key in switches if name.startswith(key[0]) and name.endswith(key[1])]
         return bool(matching) and switches[max(matching, key=lambda key: len(key[1]))] in _OFF
 
-    def _root_keys(self) -> dict[str, Any]:
+    def root_keys(self) -> dict[str, Any]:
         for names in _KEY_PAIRS:
             user, password = map(self._value, names)
             if user and password:

@@ -1,0 +1,64 @@
+"""The credentials of admin commands besides the configured root keys. Only variables and local files are read."""
+
+from __future__ import annotations
+
+import configparser
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from objstore.config.root_keys import DEV_ACCESS_KEY, DEV_SECRET_KEY, stored_root_keys
+from objstore.config.settings import AccessSettings, Secret
+from objstore.model.startup import StartupError
+
+__all__ = ["Credentials", "aws_credentials", "trial_credentials"]
+
+
+class Credentials(NamedTuple):
+    """A key pair that is used only with a running server. `source` names it in errors."""
+
+    access_key: str
+    secret_key: Secret
+    source: str
+    token: str = ""
+    url: str | None = None
+    ca_file: str | None = None
+
+
+def aws_credentials(profile: str | None) -> Credentials | None:
+    """Return the keys of the given profile, else of the AWS variables, else of AWS_PROFILE."""
+    values = variables = {name.lower(): value for name, value in os.environ.items() if value}
+    source = "AWS_ACCESS_KEY_ID"
+    if profile is not None or "aws_access_key_id" not in variables:
+        if profile is None and (profile := variables.get("aws_profile")) is None:
+            return None
+        values, source = _profile(profile), f"the AWS profile {profile}"
+    if not (values.get("aws_access_key_id") and values.get("aws_secret_access_key")):
+        step = "set both keys, unset the AWS_* variables, or pass --data for the root keys; SSO and roles are not supported"
+        raise StartupError(f"no access key with a secret key was found in {source}", next_step=step)
+    pair = values["aws_access_key_id"], Secret(values["aws_secret_access_key"])
+    url = variables.get("aws_endpoint_url_s3") or variables.get("aws_endpoint_url")
+    token, ca_file = values.get("aws_session_token", ""), variables.get("aws_ca_bundle")
+    return Credentials(*pair, source, token, url or values.get("endpoint_url"), ca_file)
+
+
+def _profile(name: str) -> dict[str, str]:
+    values: dict[str, str] = {}
+    for variable, default, section in (
+        ("AWS_CONFIG_FILE", "~/.aws/config", name if name == "default" else f"profile {name}"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials", name),
+    ):
+        file, parser = os.environ.get(variable) or default, configparser.RawConfigParser()
+        try:
+            parser.read(os.path.expanduser(file), encoding="utf-8-sig")  # noqa: PTH111 - never raises
+        except (configparser.Error, UnicodeError):  # Their messages can quote a secret key.
+            raise StartupError(f"{file} is not a valid INI file", next_step="correct it") from None
+        values |= parser.items(section) if parser.has_section(section) else ()
+    return values
+
+
+def trial_credentials(*, has_target: bool) -> list[Credentials]:
+    """Return the keys of the servers that `make run` and `serve --dev` start."""
+    keys = None if has_target else stored_root_keys(AccessSettings(), [Path("data")])
+    found = [] if keys is None else [Credentials(keys.access_key, keys.secret_key, "./data")]
+    return [*found, Credentials(DEV_ACCESS_KEY, Secret(DEV_SECRET_KEY), "development mode")]

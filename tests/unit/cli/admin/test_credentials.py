@@ -1,0 +1,116 @@
+"""The choice of credentials for admin commands, and their denials."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import anyio
+import boto3
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.main import cli
+from objstore.clock import SystemClock
+from objstore.config.settings import build_settings
+from objstore.server.node import open_node
+
+
+@pytest.fixture
+def reader(http_server, name):
+    """The variables of a user who may only list buckets."""
+    iam = boto3.client("iam", **http_server.client_arguments())
+    iam.create_user(UserName=name)
+    allowed = {"Statement": {"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"}}
+    iam.put_user_policy(UserName=name, PolicyName="list", PolicyDocument=json.dumps(allowed))
+    key = iam.create_access_key(UserName=name)["AccessKey"]
+    return variables_of(key) | {"AWS_ENDPOINT_URL": http_server.endpoint_url}
+
+
+def variables_of(key):
+    return {
+        "AWS_ACCESS_KEY_ID": key["AccessKeyId"],
+        "AWS_SECRET_ACCESS_KEY": key["SecretAccessKey"],
+        "AWS_SESSION_TOKEN": key.get("SessionToken"),
+    }
+
+
+@pytest.fixture
+def run(monkeypatch, tmp_path, closed_address):
+    for variable in [one for one in os.environ if one.startswith(("AWS_", "MINIO_", "OBJSTORE_"))]:
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("OBJSTORE_ADDRESS", closed_address)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("objstore.cli.admin.client.configure_logs", lambda _settings: None)
+    return lambda line, **env: CliRunner().invoke(cli, line.split(), env=env, standalone_mode=False)
+
+
+def test_a_user_does_what_the_policy_allows_and_a_denial_names_both(reader, run, name, tmp_path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/root-keys.toml").write_text('access_key = "other"\nsecret_key = "store"')
+    assert run("bucket list", **reader).return_value == 0
+    for line, permission in {
+        "job list": "objstore:GetActivity",
+        "user list": "iam:ListUsers",
+        f"bucket add {name}": "s3:CreateBucket",
+    }.items():
+        denied = run(line, **reader)
+        assert denied.return_value == 1
+        assert permission in denied.stderr
+        assert f"{name} ({reader['AWS_ACCESS_KEY_ID']} from AWS_ACCESS_KEY_ID)" in denied.stderr
+
+
+def test_temporary_credentials_send_their_token(reader, run, http_server):
+    sts = boto3.client("sts", **http_server.client_arguments())
+    session = reader | variables_of(sts.get_session_token()["Credentials"])
+    assert run("bucket list", **session).return_value == 0
+    rejected = run("bucket list", **session | {"AWS_SESSION_TOKEN": None})
+    assert "did not accept the keys from AWS_ACCESS_KEY_ID" in rejected.stderr
+
+
+@pytest.mark.parametrize(
+    "names",
+    ["OBJSTORE_ROOT_ACCESS_KEY OBJSTORE_ROOT_SECRET_KEY", "MINIO_ROOT_USER MINIO_ROOT_PASSWORD"],
+)
+def test_root_keys_precede_the_aws_variables_but_not_a_profile(
+    reader, run, http_server, tmp_path, names
+):
+    root = dict(zip(names.split(), (http_server.access_key, http_server.secret_key), strict=True))
+    line = f"account list --url {http_server.endpoint_url}"
+    assert run(line, **reader, **root).return_value == 0
+    (tmp_path / ".aws").mkdir()
+    (tmp_path / ".aws/credentials").write_text(
+        "[ann]\n" + "".join(f"{key.lower()} = {value}\n" for key, value in reader.items() if value)
+    )
+    assert "from the AWS profile ann" in run(f"{line} --profile ann", **root).stderr
+    assert "from the AWS profile ann" in run(line, AWS_PROFILE="ann").stderr
+    assert "found in the AWS profile bob" in run(f"{line} --profile bob", **root).stderr
+    (tmp_path / ".aws/credentials").write_text("aws_secret_access_key = hidden")
+    damaged = run(f"{line} --profile ann")
+    assert (damaged.return_value, "hidden" in damaged.stderr) == (2, False)
+
+
+def test_only_root_keys_open_a_stopped_store(reader, run, tmp_path):
+    root = {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "a-long-password"}
+
+    async def create():
+        settings = build_settings({"dirs": (tmp_path / "store",)})
+        async with open_node(settings, clock=SystemClock()):
+            (tmp_path / "store/root-keys.toml").unlink()
+
+    anyio.run(create)
+    refused = run("bucket list --data store", **reader)
+    assert (refused.return_value, "no server uses the store" in refused.stderr) == (2, True)
+    assert run("user add ann --data store", **reader, **root).return_value == 0
+    assert not (tmp_path / "store/root-keys.toml").exists()
+
+
+def test_the_keys_in_the_data_directory_of_make_run_are_found(run, http_server, tmp_path):
+    address = {"OBJSTORE_ADDRESS": http_server.endpoint_url.removeprefix("http://")}
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/root-keys.toml").write_text(
+        f'access_key = "{http_server.access_key}"\nsecret_key = "{http_server.secret_key}"'
+    )
+    assert run("account list", **address).return_value == 0
+    assert "--data data" in run("account list").stderr
