@@ -107,7 +107,7 @@ export const readCapacity = (signal) => /** @type {Promise<Capacity>} */ (ask("G
  * @property {"" | "new" | "drained" | "absent" | "removed"} out why it gets no data
  * @property {number} share of all data
  */
-/** @typedef {{is_counting: boolean, percent: number, extents_left: number, left_s: number | null}} HealProgress */
+/** @typedef {{is_counting: boolean, percent: number, bytes_left: number, left_s: number | null}} HealProgress */
 /**
  * @typedef {{partitions_done: number, partitions: number, moved_bytes: number, waiting: number, is_stopped: boolean,
  *   progress?: HealProgress | null}} Move

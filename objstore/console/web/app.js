@@ -38,6 +38,7 @@ const PAGES = {
   cluster: () => import("./pages/cluster.js"),
   activity: () => import("./pages/activity.js"),
   scrub: () => import("./pages/scrub.js"),
+  snapshots: () => import("./pages/snapshot_summary.js"),
   "master-keys": () => import("./pages/master_keys.js"),
   targets: () => import("./pages/targets.js"),
   imports: () => import("./pages/imports.js"),
@@ -47,27 +48,39 @@ const PAGES = {
 };
 
 /**
- * @type {{page: string, icon: import("./parts/icon.js").IconName, text: import("./texts.js").TextKey, also?: string[],
- *   action?: string, ofSeveral?: import("./texts.js").TextKey}[]} `ofSeveral`: the text of a cluster
+ * @typedef {{page: string, icon: import("./parts/icon.js").IconName, text: import("./texts.js").TextKey, also?: string[],
+ *   action?: string, ofSeveral?: import("./texts.js").TextKey}} MenuEntry `ofSeveral`: the text of a cluster
  */
-const MENU = [
-  { page: "overview", icon: "home", text: "nav.overview" },
-  { page: "buckets", icon: "bucket", text: "nav.buckets", also: ["browse", "object", "settings"] },
-  { page: "tables", icon: "table", text: "nav.tables" },
-  { page: "transfers", icon: "transfers", text: "nav.transfers" },
-  { page: "shares", icon: "link", text: "nav.shares" },
-  { page: "keys", icon: "key", text: "nav.my-keys" },
-  { page: "people", icon: "users", text: "nav.people", also: ["person", "group"], action: "iam:ListUsers" },
-  { page: "policies", icon: "policy", text: "nav.policies", action: "iam:ListPolicies" },
-  { page: "refused", icon: "deny", text: "nav.refused", action: "iam:ListRefusedRequests" },
-  { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
-  { page: "targets", icon: "link", text: "nav.targets", action: "objstore:ListTargets" },
-  { page: "imports", icon: "download", text: "nav.imports", action: "objstore:ListImports" },
-  { page: "cluster", icon: "cluster", text: "nav.cluster", ofSeveral: "nav.nodes", action: "objstore:GetCluster" },
-  { page: "activity", icon: "activity", text: "nav.activity", action: "objstore:GetActivity" },
-  { page: "scrub", icon: "search", text: "nav.scrub", action: "objstore:GetActivity" },
-  { page: "metrics", icon: "metrics", text: "nav.metrics", action: "objstore:GetMetrics" },
-];
+/** @satisfies {Record<string, MenuEntry[]>} The groups are those of `objstore-node --help`. */
+const MENU = {
+  run: [
+    { page: "overview", icon: "home", text: "nav.overview" },
+    { page: "metrics", icon: "metrics", text: "nav.metrics", action: "objstore:GetMetrics" },
+  ],
+  buckets: [
+    { page: "buckets", icon: "bucket", text: "nav.buckets", also: ["browse", "object", "settings"] },
+    { page: "tables", icon: "table", text: "nav.tables" },
+    { page: "transfers", icon: "upload", text: "nav.transfers" },
+    { page: "shares", icon: "link", text: "nav.shares" },
+    { page: "targets", icon: "send", text: "nav.targets", action: "objstore:ListTargets" },
+    { page: "imports", icon: "transfers", text: "nav.imports", action: "objstore:ListImports" },
+  ],
+  access: [
+    { page: "keys", icon: "key", text: "nav.my-keys" },
+    { page: "people", icon: "users", text: "nav.people", also: ["person", "group"], action: "iam:ListUsers" },
+    { page: "policies", icon: "policy", text: "nav.policies", action: "iam:ListPolicies" },
+    { page: "refused", icon: "deny", text: "nav.refused", action: "iam:ListRefusedRequests" },
+  ],
+  protection: [
+    { page: "snapshots", icon: "camera", text: "nav.snapshots" },
+    { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
+  ],
+  maintenance: [
+    { page: "cluster", icon: "cluster", text: "nav.cluster", ofSeveral: "nav.nodes", action: "objstore:GetCluster" },
+    { page: "activity", icon: "activity", text: "nav.activity", action: "objstore:GetActivity" },
+    { page: "scrub", icon: "search", text: "nav.scrub", action: "objstore:GetActivity" },
+  ],
+};
 
 export function App() {
   useLanguage();
@@ -96,6 +109,7 @@ function Tray() {
 function Frame() {
   const place = usePlace();
   const [isOpen, setOpen] = useState(false);
+  const groups = /** @type {(keyof typeof MENU)[]} */ (Object.keys(MENU));
   useKeys();
   useEffect(() => setOpen(false), [place]);
   return h(
@@ -107,13 +121,7 @@ function Frame() {
       { class: isOpen ? "open" : "", "aria-label": t("nav") },
       h("a", { class: "brand", href: href("buckets") }, h(Mark, null), "objstore"),
       h(Button, { kind: "quiet", icon: isOpen ? "close" : "menu", label: t("nav"), onClick: () => setOpen(!isOpen) }),
-      h(
-        "ul",
-        null,
-        MENU.filter(({ action }) => !action || may(action)).map((entry) =>
-          h(Entry, { ...entry, here: place.page, key: entry.page }),
-        ),
-      ),
+      h("div", { class: "nav-groups" }, groups.map((name) => h(Group, { name, here: place.page, key: name }))),
       h("div", { class: "nav-foot" }, h(Preferences, null), h(Account, null)),
     ),
     h("main", { id: "content", tabIndex: -1 }, h(Notice, null), h(OpenPage, { place })),
@@ -126,7 +134,18 @@ function skip(event) {
   document.getElementById("content")?.focus();
 }
 
-/** @param {typeof MENU[number] & {here: string}} props */
+/** @param {{name: keyof typeof MENU, here: string}} props */
+function Group({ name, here }) {
+  const entries = /** @type {MenuEntry[]} */ (MENU[name]).filter(({ action }) => !action || may(action));
+  if (!entries.length) return null;
+  const id = `nav-${name}`;
+  return [
+    h("h2", { id }, t(`nav-group.${name}`)),
+    h("ul", { "aria-labelledby": id }, entries.map((entry) => h(Entry, { ...entry, here, key: entry.page }))),
+  ];
+}
+
+/** @param {MenuEntry & {here: string}} props */
 function Entry({ page, icon, text, ofSeveral = text, also = [], here }) {
   const isHere = [page, ...also].includes(here);
   return h(

@@ -1,7 +1,7 @@
 // What the store does by itself: repairs, sweeps, and clearing away.
 
 import { readActivity } from "../admin.js";
-import { formatDuration, formatTime } from "../format.js";
+import { formatBytes, formatDuration, formatTime } from "../format.js";
 import { Icon } from "../parts/icon.js";
 import { Heading, showLoaded } from "../parts/page.js";
 import { Progress } from "../parts/progress.js";
@@ -16,6 +16,29 @@ const LOOK_MS = 2000;
 
 /** @param {Job} job */
 const isBusy = ({ is_running: isRunning, left }) => isRunning && left !== 0;
+
+/**
+ * Return the running jobs that restore redundancy.
+ *
+ * @param {Job[]} jobs
+ */
+export const repairsOf = (jobs) => jobs.filter((job) => ["repair", "rebuild"].includes(job.name) && isBusy(job));
+
+/**
+ * The progress of repairs, a rebuild and a rebalance, while any is running.
+ *
+ * @param {{jobs: Job[]}} props
+ */
+export function Healing({ jobs }) {
+  const running = [...repairsOf(jobs), ...jobs.filter((job) => job.name === "move" && isBusy(job))];
+  if (!running.length) return null;
+  return h(
+    "section",
+    { class: "healing" },
+    h("h2", null, t("healing")),
+    h("ul", { class: "lines jobs" }, running.map((job) => h(JobRow, { job, key: job.name }))),
+  );
+}
 
 export function Page() {
   const loaded = useLoaded((signal) => readActivity(signal), []);
@@ -41,8 +64,8 @@ export function Page() {
 
 /** @param {{job: Job}} props */
 function JobRow({ job }) {
-  const { name, ended, progress } = job;
-  const left = progress && !progress.is_counting ? progress.extents_left : job.left;
+  const { name, ended, progress, left } = job;
+  const counted = progress && !progress.is_counting && progress;
   const title = textOr(`job.${name}`, name);
   const done = job.done ?? 0;
   const first = useRef({ at: performance.now(), done });
@@ -56,11 +79,14 @@ function JobRow({ job }) {
     job.error && h("p", { class: "state bad" }, t("job.failed", { error: job.error })),
     isBusy(job)
       ? [
-          left !== null && done > 0 && h(Progress, { label: title, done, all: done + left, isSpoken: true }),
+          counted
+            ? h(Progress, { label: title, done: counted.percent, all: 100, isSpoken: true })
+            : left !== null && done > 0 && h(Progress, { label: title, done, all: done + left, isSpoken: true }),
           h(
             "p",
             null,
-            left === null ? t("job.running") : t("job.left", { count: left }),
+            counted && t("job.progress", { percent: counted.percent, size: formatBytes(counted.bytes_left) }),
+            !counted && (left === null ? t("job.running") : t("job.left", { count: left })),
             leftS !== null && ` · ${t("left", { time: formatDuration(leftS) })}`,
           ),
         ]

@@ -51,12 +51,9 @@ export function* nodeAlerts({ nodes, next_loss: nextLoss, is_in_place: isBalance
 
 /** @param {import("../admin.js").Job[]} jobs */
 export function* jobAlerts(jobs) {
-  for (const { name, error, left } of jobs) {
+  for (const { name, error } of jobs) {
     const job = textOr(`job.${name}`, name);
     if (error) yield alert("bad", t("attention.job", { job, error }), href("activity"));
-    else if (left && ["repair", "rebuild"].includes(name)) {
-      yield alert("warn", `${job}: ${t("job.left", { count: left })}`, href("activity"));
-    }
   }
 }
 

@@ -169,6 +169,7 @@ function Row({ bucket, spans, reload }) {
         actions: [
           { text: t("open"), icon: "folder", href: start },
           copyUri(name),
+          { text: t("nav.snapshots"), icon: "camera", href: href("settings", name, "", { tab: "snapshots" }) },
           { text: t("settings"), icon: "settings", href: href("settings", name) },
           { text: t("bucket.delete"), icon: "trash", isDanger: true, run: () => openBucketDeletion(bucket, reload) },
         ],

@@ -1,6 +1,6 @@
 // What the store stands on: its drives, or the nodes of a cluster with theirs; and where one object lies.
 
-import { explainObject, readCluster } from "../admin.js";
+import { explainObject, readActivity, readCluster } from "../admin.js";
 import { formatBytes } from "../format.js";
 import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
@@ -9,9 +9,10 @@ import { Health } from "../parts/health.js";
 import { Heading, showLoaded } from "../parts/page.js";
 import { h, useEffect, useState } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
-import { useRepeated } from "../state/repeated.js";
-import { isCluster } from "../state/session.js";
+import { usePolling, useRepeated } from "../state/repeated.js";
+import { isCluster, may } from "../state/session.js";
 import { t } from "../texts.js";
+import { Healing } from "./activity.js";
 import { DriveCell, schemeWords } from "./drive.js";
 import { Nodes } from "./nodes.js";
 import { Tolerance } from "./tolerance.js";
@@ -20,6 +21,7 @@ import { Tolerance } from "./tolerance.js";
 /** @typedef {import("../admin.js").Places} Places */
 
 const LOOK_MS = 10_000;
+const JOBS_REFRESH_MS = 3000;
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { query } }) {
@@ -31,6 +33,7 @@ export function Page({ place: { query } }) {
     "div",
     { class: "page" },
     h(Heading, { title, name: title }),
+    may("objstore:GetActivity") && h(HealingJobs, null),
     showLoaded(loaded, (cluster) => [
       isCluster()
         ? h(Nodes, { ...cluster, places }, h(Drives, { ...cluster, places }))
@@ -39,6 +42,13 @@ export function Page({ place: { query } }) {
       h(Finder, { setPlaces, places, bucket: query.bucket, keyName: query.key }),
     ]),
   );
+}
+
+/** In a cluster, `Nodes` shows the rebalance together with its controls. */
+function HealingJobs() {
+  const loaded = useLoaded(readActivity, []);
+  usePolling(loaded, JOBS_REFRESH_MS);
+  return h(Healing, { jobs: (loaded.data?.jobs ?? []).filter(({ name }) => name !== "move" || !isCluster()) });
 }
 
 /** @param {Cluster & {places?: Places}} props */

@@ -37,7 +37,7 @@ function Line() {
       `${text} ${t("notice.served")}`,
     );
   }
-  if (data?.left && page !== "activity") {
+  if (data?.left && page !== "activity" && page !== "cluster") {
     return h(
       "a",
       { class: "notice", role: "status", href: href("activity") },

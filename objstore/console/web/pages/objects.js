@@ -136,6 +136,9 @@ export function Page({ place }) {
           { icon: "folderPlus", onClick: () => openDialog((close) => h(NewFolder, { bucket, folder, close })) },
           t("folder.new"),
         ),
+      !folder &&
+        !isNowhere &&
+        h(LinkButton, { icon: "camera", href: href("settings", bucket, "", { tab: "snapshots" }) }, t("nav.snapshots")),
       !folder && mayChange && h(LinkButton, { icon: "settings", href: href("settings", bucket) }, t("settings")),
       !folder &&
         !mayChange &&

@@ -14,6 +14,7 @@ import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { isCluster, may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
+import { Healing, repairsOf } from "./activity.js";
 import {
   bucketAlerts,
   driveAlerts,
@@ -72,6 +73,8 @@ export function Page() {
   const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
   const sources = [cluster, nodes, activity, scrub, metrics, buckets, warnings];
   const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
+  const jobs = activity.data?.jobs ?? [];
+  const isHealing = repairsOf(jobs).length > 0;
   const alerts = [
     ...(scrub.data ? scrubAlerts(scrub.data) : []),
     ...(nodes.data ? nodeAlerts(nodes.data) : []),
@@ -94,13 +97,14 @@ export function Page() {
       { class: "tiles" },
       isOperator
         ? [
-            tile("overview.health", cluster, (data) => h(Health, { ...data, nodes: nodes.data })),
+            tile("overview.health", cluster, (data) => h(Health, { ...data, nodes: nodes.data, isHealing })),
             tile("overview.stored", capacity, (data) => h(Stored, data)),
             tile("overview.capacity", capacity, (data) => h(Capacity, data)),
           ]
         : tile("overview.own", buckets, (data) => h(Stored, totalsOf(data))),
     ),
-    h(Attention, { alerts, sources, refresh }),
+    h(Healing, { jobs }),
+    (!isHealing || alerts.length > 0 || sources.some(({ error }) => error)) && h(Attention, { alerts, sources, refresh }),
     metrics.data && h(Traffic, metrics.data),
     h(Connection, null),
   );
@@ -120,12 +124,13 @@ const tile = (title, loaded, draw) =>
     showLoaded(loaded, (data) => data && draw(data)),
   );
 
-/** @param {import("../admin.js").Cluster & {nodes?: import("../admin.js").ClusterNodes | null}} props */
-function Health({ state, drives, problems, scheme, nodes }) {
+/** @param {import("../admin.js").Cluster & {nodes?: import("../admin.js").ClusterNodes | null, isHealing: boolean}} props */
+function Health({ state, drives, problems, scheme, nodes, isHealing }) {
   const offline = drives.filter((drive) => !drive.is_up).length;
   const isHealthy = state === "ready" && !offline && !Object.keys(problems).length && !(nodes && offlineNodes(nodes).length);
+  const kind = !isHealthy ? "bad" : isHealing ? "warn" : "good";
   return [
-    h("p", { class: `figure ${isHealthy ? "good" : "bad"}` }, t(isHealthy ? "overview.healthy" : "overview.degraded")),
+    h("p", { class: `figure ${kind}` }, t(!isHealthy ? "overview.degraded" : isHealing ? "healing" : "overview.healthy")),
     h("p", null, offline ? t("drives.away", { count: offline, all: drives.length }) : t("drives.all", { count: drives.length })),
     h("p", { class: "quiet" }, schemeWords(scheme)),
   ];
