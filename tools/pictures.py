@@ -1,15 +1,18 @@
-"""Makes the pictures of the web console in docs/images/ with the machine's browser.
+"""The screenshots of the web console in docs/images/: `make pictures`.
 
-make pictures
+They show real servers with real objects and traffic. The only adjustment is that the metrics history takes a sample every few
+seconds instead of every minute, so that the charts fill within a run.
 """
 
 from __future__ import annotations
 
 import math
 import os
+import random
 import shutil
 import struct
 import sys
+import time
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,8 +21,10 @@ from pathlib import Path
 from typing import Any
 
 from objstore.cluster.peers.secret import new_secret
+from objstore.model.limits import KIB, MIB
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port
+from tests.kit.clients.bucket_replication import admin
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.warm_server import WarmServer
@@ -28,21 +33,31 @@ from tests.needs import BROWSERS, PLAYWRIGHT, ROOT
 FOLDER = Path("/tmp/objstore-pictures")
 """Pages show where drives are: a short name."""
 IMAGES = ROOT / "docs" / "images"
-SIZE = {"width": 1280, "height": 760}
-SIZE_OF_A_CLUSTER = {"width": 1280, "height": 690}
-"""Three nodes beside each other."""
-Picture = tuple[str, str, str, str]
-"""File, colours, place, and a text that tells when it is drawn."""
+WIDTH = 1280
+Picture = tuple[str, str, str, str, int]
+"""File name, color scheme, route, a text that appears when the page is ready, and height."""
 OF_A_STORE: tuple[Picture, ...] = (
-    ("console-overview.png", "light", "#/overview", "Raw capacity"),
-    ("console-objects.png", "light", "#/browse/photos", "hills.png"),
-    ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites"),
-    ("console-drives.png", "light", "#/cluster", "Drive 6"),
+    ("console-overview.png", "light", "#/overview", "No issues found.", 900),
+    ("console-objects.png", "light", "#/browse/photos", "hills.png", 800),
+    ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites", 800),
 )
 OF_A_CLUSTER: tuple[Picture, ...] = (
-    ("console-nodes.png", "dark", "#/cluster", "3 of 3 nodes online."),
+    ("console-nodes.png", "dark", "#/cluster", "3 of 3 nodes online.", 800),
 )
 DRIVES = 6
+DATASETS = (
+    ("db-backups", "postgres/base-{:04}.tar.zst", 96 * MIB, 60),
+    ("ml-models", "checkpoints/step-{:05}.safetensors", 64 * MIB, 40),
+    ("analytics", "events/part-{:05}.parquet", 12 * MIB, 180),
+    ("build-cache", "objects/{:06}.bin", 600 * KIB, 240),
+)
+"""Bucket, key pattern, object size and count. All but the first object of a bucket are copies, which share its data."""
+SAMPLE_S, TRAFFIC_S = 3, 66
+FAST_HISTORY = {
+    "objstore.jobs.metrics_history.History.interval_s": SAMPLE_S,
+    "objstore.jobs.metrics_history.History.first_delay_s": SAMPLE_S,
+    "objstore.admin.history.MINUTE_S": SAMPLE_S,
+}
 Served = tuple[S3Server, str]
 """A server, and the address of its console."""
 NODES = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
@@ -57,7 +72,7 @@ def main() -> int:
     sys.path.append(str(PLAYWRIGHT))
     from playwright.sync_api import sync_playwright  # noqa: PLC0415 - of another environment
 
-    flags = ["--no-sandbox"] if os.geteuid() == 0 else []
+    flags = ["--disable-background-networking", *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=flags)
         for serve, pictures in ((a_store, OF_A_STORE), (a_cluster, OF_A_CLUSTER)):
@@ -77,7 +92,10 @@ def a_store(folder: Path) -> Iterator[Served]:
     """Give a server with several drives, and the address of its console."""
     console = f"127.0.0.1:{free_port()}"
     drives = [folder / f"disk{number}" for number in range(1, DRIVES + 1)]
-    with S3Server(drives, environment={"OBJSTORE_CONSOLE_ADDRESS": console}) as server:
+    environment = {"OBJSTORE_CONSOLE_ADDRESS": console}
+    with WarmServer(drives, environment=environment, tuned=FAST_HISTORY) as server:
+        store_datasets(server)
+        send_traffic(server.client())
         yield server, f"http://{console}/"
 
 
@@ -107,17 +125,42 @@ def a_cluster(folder: Path) -> Iterator[Served]:
 
 def take(browser: Any, server: S3Server, address: str, picture: Picture) -> None:
     """Sign in and photograph one page."""
-    name, scheme, place, text = picture
-    size = SIZE_OF_A_CLUSTER if picture in OF_A_CLUSTER else SIZE
+    name, scheme, place, text, height = picture
+    size = {"width": WIDTH, "height": height}
     page = browser.new_page(viewport=size, color_scheme=scheme, locale="en-GB")
     page.goto(address + place)
     page.get_by_label("Access key").fill(server.access_key)
     page.get_by_label("Secret key").fill(server.secret_key)
     page.get_by_role("button", name="Sign in").click()
     page.get_by_text(text, exact=True).wait_for()
+    page.mouse.move(0, 0)
     page.wait_for_load_state("networkidle")
     page.screenshot(path=IMAGES / name)
     page.close()
+
+
+def store_datasets(server: S3Server) -> None:
+    s3 = server.client()
+    for bucket, pattern, size, count in DATASETS:
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key=pattern.format(0), Body=os.urandom(size))
+        source = f"{bucket}/{pattern.format(0)}"
+        for number in range(1, count):
+            s3.copy_object(Bucket=bucket, Key=pattern.format(number), CopySource=source)
+    admin(server, "buckets/analytics/snapshots", {"name": "before-backfill"})
+
+
+def send_traffic(s3: Any) -> None:
+    """Read and write the build cache at a rate that rises and falls."""
+    bucket, pattern, size, count = DATASETS[-1]
+    choices, body, start = random.Random(1), os.urandom(size), time.monotonic()
+    while (elapsed := time.monotonic() - start) < TRAFFIC_S:
+        key = pattern.format(choices.randrange(count))
+        if choices.random() < 0.2:
+            s3.put_object(Bucket=bucket, Key=key, Body=body)
+        else:
+            s3.get_object(Bucket=bucket, Key=key)["Body"].read()
+        time.sleep(0.012 * (1 + math.sin(elapsed / 6)))
 
 
 def fill(s3: Any) -> None:
