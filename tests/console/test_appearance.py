@@ -32,6 +32,7 @@ PLACES = (
     "tables",
     "settings/BUCKET?tab=snapshots",
     "imports",
+    "snapshots",
     "settings/BUCKET?tab=restore",
 )
 FIRST_PAGE_BYTES_MAX = 100_000

@@ -1,16 +1,59 @@
-"""The Overview page, "My access keys" and the user list."""
+"""The menu, the Overview and Snapshots pages, "My access keys" and the user list."""
 
 from __future__ import annotations
 
 import json
 
+from objstore.cli.main import SECTIONS
 from tests.console.conftest import sign_in
+from tests.console.controls import text
+from tests.kit.clients.bucket_replication import admin
 
 MINUTE = {"errors": 1, "seconds": 1, "bytes_out": 0, "used_bytes": 1, "free_bytes": 1}
 POINTS = [
     {**MINUTE, "at": f"2026-01-01T12:0{minute}:00Z", "requests": 420, "bytes_in": 60 * 3_000_000}
     for minute in range(3)
 ]
+
+
+def test_the_menu_has_the_groups_of_the_help_and_distinct_icons(go):
+    menu = go("overview").get_by_role("navigation", name="Menu")
+    menu.get_by_role("list", name="Maintenance").get_by_role("link", name="Scrub").wait_for()
+    assert menu.get_by_role("heading").all_inner_texts() == [*SECTIONS]
+    drawings = menu.locator("li path").evaluate_all(
+        "paths => paths.map((path) => path.getAttribute('d'))"
+    )
+    assert len({*drawings} - {None}) == menu.get_by_role("listitem").count()
+
+
+def test_the_snapshots_page_summarizes_buckets_and_links_to_them(go, console, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=bytes(2048))
+    admin(console, f"buckets/{bucket}/snapshots", {"name": "before-deletion"})
+    s3.delete_object(Bucket=bucket, Key="k")
+    page = go(f"snapshots?find={bucket}")
+    row = page.get_by_role("row").filter(has_text="1 snapshot").filter(has_text="2 KiB")
+    row.get_by_role("link", name=bucket).click()
+    page.get_by_text("before-deletion").wait_for()
+
+
+def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
+    """The shared server has one drive and cannot rebuild, so the job's status is added to its response."""
+    progress = {"is_counting": False, "percent": 40, "bytes_left": 3 * 2**30, "left_s": 120}
+    job = {
+        "name": "rebuild",
+        "is_running": True,
+        "left": 1000,
+        "done": 8000,
+        "error": "",
+        "progress": progress,
+    }
+    activity = {"jobs": [job], "other_jobs": [], "silent": []}
+    page.route("**/api/v1/activity", lambda route: route.fulfill(json=activity))
+    for place, landmark in (("cluster", "find-key"), ("overview", "overview.connection")):
+        go(place).get_by_role("heading", name=text(landmark)).wait_for()
+        page.get_by_text(text("job.progress", percent=40, size="3 GiB")).wait_for()
+        assert page.get_by_role("progressbar", name="Drive rebuild").get_attribute("value") == "40"
+    page.locator(".figure", has_text="Healing").wait_for()
 
 
 def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):
@@ -52,6 +95,10 @@ def test_a_user_manages_own_keys_once_allowed(go, stranger, console, s3, bucket)
     stranger.get_by_role("link", name="Overview").click()
     stranger.get_by_text("Data in the buckets you can list").wait_for()
     stranger.get_by_text("1 object in 1 bucket").wait_for()
+    groups = stranger.get_by_role("navigation", name="Menu").get_by_role("heading")
+    assert groups.all_inner_texts() == ["Run", "Buckets", "Access", "Protection"]
+    stranger.get_by_role("link", name="Snapshots").click()
+    stranger.get_by_role("row").filter(has_text=bucket).get_by_text("Access denied").wait_for()
     stranger.get_by_role("link", name="My access keys").click()
     stranger.get_by_text("Ask your administrator").wait_for()
 

@@ -1,7 +1,7 @@
 // The Snapshots page: a summary of each bucket's snapshots, which links to the bucket's Snapshots tab.
 
 import { listBuckets } from "../admin.js";
-import { formatBytes, formatNumber, formatTime, quoted } from "../format.js";
+import { formatBytes, formatTime, quoted } from "../format.js";
 import { LinkButton } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
 import { Name } from "../parts/name.js";
@@ -26,7 +26,8 @@ async function loadRow(bucket, signal) {
   try {
     const { snapshots, retained_bytes: retained } = await listSnapshots(bucket, signal);
     const latest = snapshots.at(-1);
-    return [link, formatNumber(snapshots.length), latest ? formatTime(new Date(latest.created)) : "–", formatBytes(retained)];
+    const count = t("snapshot.count", { count: snapshots.length });
+    return [link, count, latest && formatTime(new Date(latest.created)), retained > 0 && formatBytes(retained)];
   } catch (error) {
     return [link, h("span", { class: "quiet" }, explain(error)), "", ""];
   }
