@@ -226,6 +226,7 @@ docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.minio_sdks
 	$(BIN)/python -m tools.pages.cli
 	$(BIN)/python -m tools.pages.preloads
+	$(BIN)/python -m tools.pages.admin_types
 	$(BIN)/python -m tools.pages.chart
 	$(BIN)/python -m tests.conformance.page
 

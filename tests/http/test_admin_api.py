@@ -9,6 +9,7 @@ from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST
 from tests.kit.clients.browser import ANN, Browser
 from tests.kit.clients.iam import Iam, Session
+from tools.pages.admin_types import DECLARATIONS, declarations
 
 
 async def signed(web, method, path, body=b""):
@@ -229,6 +230,14 @@ def test_a_page_can_ask_which_buttons_will_work(run):
         assert answers == [True, False, False, False]
         assert (await eve.api("GET", "search", bucket="box", prefix="eve/a"))[0] == 200
         assert (await eve.api("GET", "search", bucket="box", prefix="bob/"))[0] == 403
+
+    run(story)
+
+
+def test_the_type_declarations_of_the_console_are_current(run):
+    async def story(web):
+        _, document = await signed(web, "GET", "openapi.json")
+        assert DECLARATIONS.read_text("utf-8") == declarations(document), "run `make docs`"
 
     run(story)
 

@@ -129,34 +129,23 @@ export function withFilter(rule, filter) {
 }
 
 /**
- * @typedef {object} Effect the versions or uploads to which one rule applies one action
- * @property {string} rule_id
- * @property {"delete_current" | "add_delete_marker" | "delete_noncurrent" | "remove_delete_marker" | "transition" |
- *   "abort_upload" | "locked" | "awaits_replication"} action
- * @property {string} storage_class
- * @property {number} count
- * @property {number} bytes
- * @property {{key: string}[]} samples
- */
-/** @typedef {{scanned: number, next: string | null, includes_uploads: boolean, results: Effect[]}} DryRun */
-
-/**
  * Evaluate rules without applying them. Yields the totals so far after each page; `next` is null in the last.
  *
  * @param {string} bucket
  * @param {Configuration | undefined} unsaved omit it for the saved rules
  * @param {string | undefined} at a date; omit it for now
  * @param {AbortSignal} signal
- * @returns {AsyncGenerator<DryRun>}
+ * @returns {AsyncGenerator<Api.LifecyclePreview>}
  */
 export async function* dryRun(bucket, unsaved, at, signal) {
   const rules = unsaved && toXml(rootOf(unsaved));
   const request = { bucket, rules, minimum_size: unsaved?.minimumSize, at, samples: EXAMPLES_MAX };
-  /** @type {Map<string, Effect>} */
+  /** @type {Map<string, Api.LifecycleResult>} */
   const totals = new Map();
   let scanned = 0;
   for (let after = /** @type {string | null} */ (""); after !== null; ) {
-    const page = /** @type {DryRun} */ (await ask("POST", "api/v1/lifecycle-preview", { ...request, after }, signal));
+    const response = ask("POST", "api/v1/lifecycle-preview", { ...request, after }, signal);
+    const page = /** @type {Api.LifecyclePreview} */ (await response);
     for (const effect of page.results) {
       const id = JSON.stringify([effect.rule_id, effect.action, effect.storage_class]);
       const { count = 0, bytes = 0, samples = [] } = totals.get(id) ?? {};

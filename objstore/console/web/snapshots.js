@@ -5,23 +5,15 @@ import { call } from "./data_services.js";
 /** Selects a snapshot in an S3 request. */
 export const SNAPSHOT_PARAMETER = "x-tigris-snapshot-version";
 
-/**
- * @typedef {{id: string, name: string, created: string, objects: number, bytes: number | null,
- *   retained_bytes: number}} Snapshot
- * @typedef {{key: string, change: "added" | "changed" | "deleted", size_before: number | null,
- *   size_after: number | null}} Change
- * @typedef {Record<"access_key_id" | "secret_access_key" | "session_token" | "expires" | "endpoint" | "region", string>} Pinned
- */
 /** @typedef {{name: string, every_seconds: number, keep: number}} NewSchedule */
-/** @typedef {NewSchedule & {state: "active" | "failing" | "paused", next_run: string, error: string}} Schedule */
 
-/** @param {Snapshot} snapshot */
+/** @param {Api.BucketSnapshot} snapshot */
 export const snapshotName = ({ name, id }) => name || id;
 
-/** @type {(bucket: string, signal?: AbortSignal) => Promise<{snapshots: Snapshot[], retained_bytes: number}>} */
+/** @type {(bucket: string, signal?: AbortSignal) => Promise<Api.BucketSnapshots>} */
 export const listSnapshots = (bucket, signal) => call("GET", `buckets/${bucket}/snapshots`, { signal });
 
-/** @type {(bucket: string, name: string) => Promise<Snapshot>} */
+/** @type {(bucket: string, name: string) => Promise<Api.BucketSnapshot>} */
 export const createSnapshot = (bucket, name) => call("POST", `buckets/${bucket}/snapshots`, { body: { name } });
 
 /** @type {(bucket: string, id: string) => Promise<void>} */
@@ -35,11 +27,11 @@ export const deleteSnapshot = (bucket, id) => call("DELETE", `buckets/${bucket}/
  * @param {{to: string, prefix: string, count: number, signal: AbortSignal}} asked `to` is empty for the live bucket
  */
 export async function compareSnapshot(bucket, id, { to, prefix, count, signal }) {
-  const changes = /** @type {Change[]} */ ([]);
+  const changes = /** @type {Api.SnapshotChange[]} */ ([]);
   let after = /** @type {string | null} */ ("");
   while (after !== null && changes.length < count) {
     const query = { to: to || undefined, prefix, after, limit: Math.min(count, 1000) };
-    /** @type {{changes: Change[], next: string | null}} */
+    /** @type {Api.SnapshotDiff} */
     const page = await call("GET", `buckets/${bucket}/snapshots/${id}/diff`, { query, signal });
     changes.push(...page.changes);
     after = page.next;
@@ -47,14 +39,14 @@ export async function compareSnapshot(bucket, id, { to, prefix, count, signal })
   return { changes, hasMore: after !== null };
 }
 
-/** @type {(bucket: string, id: string, seconds: number) => Promise<Pinned>} */
+/** @type {(bucket: string, id: string, seconds: number) => Promise<Api.PinnedCredentials>} */
 export const pinCredentials = (bucket, id, seconds) =>
   call("POST", `buckets/${bucket}/snapshots/${id}/credentials`, { body: { duration_seconds: seconds } });
 
-/** @type {(bucket: string, signal?: AbortSignal) => Promise<{schedules: Schedule[]}>} */
+/** @type {(bucket: string, signal?: AbortSignal) => Promise<Api.SnapshotSchedules>} */
 export const listSchedules = (bucket, signal) => call("GET", `buckets/${bucket}/snapshot-schedules`, { signal });
 
-/** @type {(bucket: string, schedule: NewSchedule) => Promise<Schedule>} */
+/** @type {(bucket: string, schedule: NewSchedule) => Promise<Api.SnapshotSchedule>} */
 export const writeSchedule = (bucket, { name, ...body }) =>
   call("PUT", `buckets/${bucket}/snapshot-schedules/${encodeURIComponent(name)}`, { body });
 

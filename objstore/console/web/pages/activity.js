@@ -10,24 +10,22 @@ import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { t, textOr } from "../texts.js";
 
-/** @typedef {import("../admin.js").Job} Job */
-
 const LOOK_MS = 2000;
 
-/** @param {Job} job */
+/** @param {Api.OtherJob} job */
 const isBusy = ({ is_running: isRunning, left }) => isRunning && left !== 0;
 
 /**
  * Return the running jobs that restore redundancy.
  *
- * @param {Job[]} jobs
+ * @param {Api.OtherJob[]} jobs
  */
 export const repairsOf = (jobs) => jobs.filter((job) => ["repair", "rebuild"].includes(job.name) && isBusy(job));
 
 /**
  * The progress of repairs, a rebuild and a rebalance, while any is running.
  *
- * @param {{jobs: Job[]}} props
+ * @param {{jobs: Api.OtherJob[]}} props
  */
 export function Healing({ jobs }) {
   const running = [...repairsOf(jobs), ...jobs.filter((job) => job.name === "move" && isBusy(job))];
@@ -62,7 +60,7 @@ export function Page() {
   );
 }
 
-/** @param {{job: Job}} props */
+/** @param {{job: Api.OtherJob}} props */
 function JobRow({ job }) {
   const { name, ended, progress, left } = job;
   const counted = progress && !progress.is_counting && progress;

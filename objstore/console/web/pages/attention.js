@@ -6,7 +6,6 @@ import { said, t, textOr } from "../texts.js";
 import { offlineNodes } from "./drive.js";
 
 /** @typedef {{kind: "bad" | "warn", text: string, href: string}} Alert */
-/** @typedef {import("../admin.js").BucketRow} BucketRow */
 
 const NEARLY_FULL = 0.9;
 const NAMES_SHOWN = 3;
@@ -21,7 +20,7 @@ function some(names) {
 }
 
 /**
- * @param {import("../admin.js").Cluster} cluster
+ * @param {Api.Cluster} cluster
  * @param {boolean} hasScrubAlerts the scrub's own alert replaces its entry in `problems`
  */
 export function* driveAlerts({ drives, problems }, hasScrubAlerts) {
@@ -40,7 +39,7 @@ export function* driveAlerts({ drives, problems }, hasScrubAlerts) {
   if (drives.length === 1) yield alert("warn", t("drives.one"), link);
 }
 
-/** @param {import("../admin.js").ClusterNodes} cluster */
+/** @param {Api.Nodes} cluster */
 export function* nodeAlerts({ nodes, next_loss: nextLoss, is_in_place: isBalanced, pace }) {
   const link = href("cluster");
   const count = offlineNodes({ nodes }).length;
@@ -49,7 +48,7 @@ export function* nodeAlerts({ nodes, next_loss: nextLoss, is_in_place: isBalance
   if (!isBalanced && !pace) yield alert("warn", t("moving.stopped"), link);
 }
 
-/** @param {import("../admin.js").Job[]} jobs */
+/** @param {Api.OtherJob[]} jobs */
 export function* jobAlerts(jobs) {
   for (const { name, error } of jobs) {
     const job = textOr(`job.${name}`, name);
@@ -57,23 +56,23 @@ export function* jobAlerts(jobs) {
   }
 }
 
-/** @param {import("../scrub.js").Scrub} scrub */
+/** @param {Api.ScrubStatus} scrub */
 export function* scrubAlerts({ state, unrecoverable: count, last }) {
   if (count) yield alert("bad", t("unrecoverable", { count }), href("scrub"));
   if (state === "paused") yield alert("warn", t("attention.scrub-paused"), href("scrub"));
   else if (last?.result === "incomplete") yield alert("warn", t("attention.scrub-incomplete"), href("scrub"));
 }
 
-/** @param {import("../admin.js").Point[]} points of the last hour */
+/** @param {Api.Point[]} points of the last hour */
 export function* trafficAlerts(points) {
   const count = points.reduce((all, point) => all + point.errors, 0);
   if (count) yield alert("warn", t("attention.server-errors", { count }), href("metrics"));
 }
 
-/** @param {BucketRow} bucket */
+/** @param {Api.Bucket} bucket */
 export const usedBytes = (bucket) => bucket.used_bytes ?? 0;
 
-/** @param {BucketRow[]} buckets */
+/** @param {Api.Bucket[]} buckets */
 export function* bucketAlerts(buckets) {
   for (const bucket of buckets) {
     const { quota_bytes: bytesMax, quota_objects: objectsMax } = bucket;
@@ -89,7 +88,7 @@ export function* bucketAlerts(buckets) {
   if (names.length) yield alert("warn", t("attention.public", { count: names.length, names: some(names) }), href("buckets"));
 }
 
-/** @param {import("../admin.js").PolicyWarning[]} warnings */
+/** @param {Api.PolicyWarning[]} warnings */
 export function* policyAlerts({ length: count }) {
   if (count) yield alert("warn", t("attention.policies", { count }), href("policies"));
 }

@@ -15,9 +15,7 @@ import { t } from "../texts.js";
 import { PolicyEditor, sentence, Sentences } from "./policy_text.js";
 import { Unsupported } from "./policy_warnings.js";
 
-/** @typedef {import("../admin.js").BucketAccess} BucketAccess */
-
-/** @param {import("../admin.js").PublicGrant} grant */
+/** @param {Api.PublicGrant} grant */
 const describe = ({ audience, statement, actions, resources, is_limited: isLimited }) =>
   [
     t(`audience.${audience}`),
@@ -31,7 +29,7 @@ const describe = ({ audience, statement, actions, resources, is_limited: isLimit
 /** @param {unknown} error */
 const sayError = (error) => void say(explain(error), { isError: true });
 
-/** @param {BucketAccess} access */
+/** @param {Api.BucketAccess} access */
 const isPrivate = (access) => !access.grants.length && !access.honors_object_acls;
 
 /**
@@ -77,7 +75,7 @@ export function Access({ bucket }) {
       ),
     );
   const save = (/** @type {string} */ text) => writePolicy(bucket, text).then(loaded.reload);
-  const edit = (/** @type {BucketAccess} */ { policy, unsupported }) =>
+  const edit = (/** @type {Api.BucketAccess} */ { policy, unsupported }) =>
     openDialog((close) =>
       h(
         PolicyEditor,
@@ -99,7 +97,7 @@ export function Access({ bucket }) {
   ]);
 }
 
-/** @param {{access: BucketAccess}} props */
+/** @param {{access: Api.BucketAccess}} props */
 function Summary({ access }) {
   if (isPrivate(access)) return h("p", null, t(access.policy ? "access.by-policy" : "access.owner"));
   return h(

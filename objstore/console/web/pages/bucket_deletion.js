@@ -12,10 +12,8 @@ import { listSnapshots } from "../snapshots.js";
 import { t } from "../texts.js";
 import { useBypass } from "./bypass.js";
 
-/** @typedef {import("../admin.js").BucketRow} BucketRow */
-
 /**
- * @param {BucketRow} bucket
+ * @param {Api.Bucket} bucket
  * @param {(isDeleted: boolean) => unknown} changed
  */
 export const openBucketDeletion = (bucket, changed) => openDialog((close) => h(Question, { bucket, changed, close }));
@@ -23,7 +21,7 @@ export const openBucketDeletion = (bucket, changed) => openDialog((close) => h(Q
 /**
  * The server keeps a bucket that has snapshots. Find that out before deleting its objects.
  *
- * @param {BucketRow} bucket
+ * @param {Api.Bucket} bucket
  */
 async function requireNoSnapshots({ name, snapshot_bytes: bytes }) {
   const hasSnapshots = await listSnapshots(name).then(
@@ -33,7 +31,7 @@ async function requireNoSnapshots({ name, snapshot_bytes: bytes }) {
   if (hasSnapshots) throw new Error(t("bucket.delete.snapshots"));
 }
 
-/** @param {{bucket: BucketRow, changed: (isDeleted: boolean) => unknown, close: () => void}} props */
+/** @param {{bucket: Api.Bucket, changed: (isDeleted: boolean) => unknown, close: () => void}} props */
 function Question({ bucket, changed, close }) {
   const { name } = bucket;
   const [objects, versions, bytes] = [bucket.objects ?? 0, bucket.versions ?? 0, bucket.bytes ?? 0];

@@ -53,7 +53,7 @@ export function Restores({ bucket }) {
   ];
 }
 
-/** @param {{restore: import("../data_services.js").Restore, changed: () => unknown}} props */
+/** @param {{restore: Api.Restore, changed: () => unknown}} props */
 function RestoreRow({ restore, changed }) {
   const { bucket, prefix, at, started, requester, state, exact, snapshot, undo_snapshot: undoSnapshot } = restore;
   const before = snapshot ? undoSnapshot && { snapshot: undoSnapshot } : { at: started, allow_incomplete: !exact };

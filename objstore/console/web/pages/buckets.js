@@ -17,12 +17,10 @@ import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { may, useSession } from "../state/session.js";
-import { t } from "../texts.js";
+import { t, textOr } from "../texts.js";
 import { ByName, prefixHref } from "./by_name.js";
 import { FirstSteps } from "./first_steps.js";
 import { GrowthCell, spanOf } from "./growth.js";
-
-/** @typedef {import("../admin.js").BucketRow} BucketRow */
 
 const PAGE_ROWS = 200;
 const REQUEST_ROWS_MAX = 1000;
@@ -36,7 +34,7 @@ const NAME = /^(?!.*\.\.)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/;
  * @param {AbortSignal} signal
  */
 async function firstBuckets(prefix, count, signal) {
-  /** @type {{buckets: BucketRow[], next: string | null}} */
+  /** @type {Api.Buckets} */
   const sum = { buckets: [], next: "" };
   while (sum.next !== null && sum.buckets.length < count) {
     const limit = Math.min(count - sum.buckets.length, REQUEST_ROWS_MAX);
@@ -47,7 +45,7 @@ async function firstBuckets(prefix, count, signal) {
   return sum;
 }
 
-/** @param {{bucket: BucketRow}} props */
+/** @param {{bucket: Api.Bucket}} props */
 function AccessBadge({ bucket }) {
   const text = bucket.is_public ? "access.public" : bucket.honors_object_acls ? "access.objects" : "access.private";
   return h("span", { class: `state ${text === "access.private" ? "" : "warn"}` }, t(text));
@@ -91,7 +89,7 @@ export function Page({ place }) {
   );
 }
 
-/** @param {{buckets: BucketRow[], reload: () => Promise<void>}} props */
+/** @param {{buckets: Api.Bucket[], reload: () => Promise<void>}} props */
 function Table({ buckets, reload }) {
   const spans = buckets.find(({ growth }) => growth.length)?.growth ?? [];
   return h(
@@ -127,7 +125,7 @@ function Table({ buckets, reload }) {
   );
 }
 
-/** @param {{bucket: BucketRow, spans: import("../admin.js").Growth[], reload: () => Promise<void>}} props */
+/** @param {{bucket: Api.Bucket, spans: Api.Growth[], reload: () => Promise<void>}} props */
 function Row({ bucket, spans, reload }) {
   const { name, objects, bytes, snapshot_bytes: kept, quota_bytes: quota, prefixes = [] } = bucket;
   const start = prefixHref(name, prefixes.length === 1 ? prefixes[0] : "");
@@ -159,7 +157,7 @@ function Row({ bucket, spans, reload }) {
       }),
     ),
     h("td", null, h(AccessBadge, { bucket })),
-    h("td", { class: "wide-only" }, t(`versioning.${bucket.versioning || "Off"}`)),
+    h("td", { class: "wide-only" }, textOr(`versioning.${bucket.versioning || "Off"}`, "")),
     h("td", { class: "wide-only" }, formatTime(new Date(bucket.created))),
     h(
       "td",

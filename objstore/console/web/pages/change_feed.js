@@ -15,8 +15,6 @@ import { usePolling } from "../state/repeated.js";
 import { t, textOr, timeFormat } from "../texts.js";
 import { Period } from "./period.js";
 
-/** @typedef {import("../data_services.js").Change} Change */
-
 const ROWS_MAX = 200;
 const WAIT_S = 20;
 const PAUSE_MS = 250;
@@ -31,7 +29,7 @@ const REFRESH_MS = 3000;
  * @param {boolean} isOn
  */
 function useChanges(bucket, prefix, isOn) {
-  const [state, setState] = useState({ changes: /** @type {Change[]} */ ([]), isLive: false, hasGap: false, error: "" });
+  const [state, setState] = useState({ changes: /** @type {Api.FeedChange[]} */ ([]), isLive: false, hasGap: false, error: "" });
   const token = useRef("");
   useEffect(() => {
     if (!isOn) return undefined;
@@ -124,7 +122,7 @@ export function Deliveries({ bucket }) {
   });
 }
 
-/** @param {import("../data_services.js").Consumer & Parameters<typeof Item>[0] & {failed?: number, isBusy?: boolean}} props */
+/** @param {Api.LogConsumer & Parameters<typeof Item>[0] & {failed?: number, isBusy?: boolean}} props */
 export function Backlog({ name, backlog, lag_seconds: lag, lost, error, failed, isBusy, actions, children }) {
   const state = error || failed ? "failing" : backlog || isBusy ? "pending" : "current";
   const kind = /** @type {const} */ ({ failing: "bad", pending: undefined, current: "good" })[state];

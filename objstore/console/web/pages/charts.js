@@ -5,8 +5,7 @@ import { Chart } from "../parts/chart.js";
 import { h } from "../preact.js";
 import { numberFormat, t } from "../texts.js";
 
-/** @typedef {import("../admin.js").Point} Point */
-/** @typedef {{points: Point[], step_s: number}} History at least two points */
+/** @typedef {{points: Api.Point[], step_s: number}} History at least two points */
 
 const DAY_S = 86_400;
 
@@ -20,15 +19,15 @@ export const milliseconds = (seconds) => `${numberFormat({ maximumSignificantDig
 export const bytesPerSecond = (bytes) => t("speed", { size: formatBytes(bytes) });
 
 /**
- * @param {Point[]} points
- * @param {Exclude<keyof Point, "at">} field
+ * @param {Api.Point[]} points
+ * @param {Exclude<keyof Api.Point, "at">} field
  */
 const sum = (points, field) => points.reduce((all, point) => all + point[field], 0);
 
 /**
- * @param {Point[]} points
+ * @param {Api.Point[]} points
  * @param {import("../texts.js").TextKey} name
- * @param {(point: Point) => number} value
+ * @param {(point: Api.Point) => number} value
  */
 const line = (points, name, value) => ({
   name: t(name),

@@ -17,16 +17,13 @@ import { DriveCell, schemeWords } from "./drive.js";
 import { Nodes } from "./nodes.js";
 import { Tolerance } from "./tolerance.js";
 
-/** @typedef {import("../admin.js").Cluster} Cluster */
-/** @typedef {import("../admin.js").Places} Places */
-
 const LOOK_MS = 10_000;
 const JOBS_REFRESH_MS = 3000;
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { query } }) {
   const loaded = useLoaded((signal) => readCluster(signal), []);
-  const [places, setPlaces] = useState(/** @type {Places | undefined} */ (undefined));
+  const [places, setPlaces] = useState(/** @type {Api.Explanation | undefined} */ (undefined));
   useRepeated(loaded.reload, LOOK_MS);
   const title = t(isCluster() ? "nav.nodes" : "nav.cluster");
   return h(
@@ -51,7 +48,7 @@ function HealingJobs() {
   return h(Healing, { jobs: (loaded.data?.jobs ?? []).filter(({ name }) => name !== "move" || !isCluster()) });
 }
 
-/** @param {Cluster & {places?: Places}} props */
+/** @param {Api.Cluster & {places?: Api.Explanation}} props */
 function Drives({ scheme, drives, ring, problems, places }) {
   const away = drives.filter(({ is_up: isUp }) => !isUp).length;
   const isAlone = drives.length === 1;
@@ -70,7 +67,7 @@ function Drives({ scheme, drives, ring, problems, places }) {
   ];
 }
 
-/** @param {{places?: Places, setPlaces: (places: Places | undefined) => void, bucket?: string, keyName?: string}} props */
+/** @param {{places?: Api.Explanation, setPlaces: (places?: Api.Explanation) => void, bucket?: string, keyName?: string}} props */
 function Finder({ places, setPlaces, bucket = "", keyName = "" }) {
   const [where, setWhere] = useState(bucket && `${bucket}/${keyName}`);
   const [error, setError] = useState("");
@@ -106,8 +103,8 @@ function Finder({ places, setPlaces, bucket = "", keyName = "" }) {
   );
 }
 
-/** @param {Places} places */
+/** @param {Api.Explanation} places */
 function placesText({ is_inline: isInline, size, blocks_count: count, scheme }) {
-  if (isInline) return t("places.inline", { size: formatBytes(size) });
+  if (isInline || !scheme) return t("places.inline", { size: formatBytes(size) });
   return `${t("places", { size: formatBytes(size), count })} ${schemeWords(scheme)}`;
 }

@@ -5,10 +5,6 @@ import { Name } from "../parts/name.js";
 import { h } from "../preact.js";
 import { said, t } from "../texts.js";
 
-/** @typedef {import("../admin.js").Drive} Drive */
-/** @typedef {import("../admin.js").Places} Places */
-/** @typedef {import("../admin.js").Ring} Ring */
-
 const STRIP_HEIGHT = 16;
 
 /**
@@ -21,7 +17,7 @@ export function schemeWords(scheme) {
   return data === 1 ? t("scheme.copies", { count: data + parity }) : t("scheme.pieces", { data, parity });
 }
 
-/** @param {{drive: Drive, number: number, ring: Ring, places?: Places}} props */
+/** @param {{drive: Api.Drive, number: number, ring: Api.RingShape, places?: Api.Explanation}} props */
 export function DriveCell({ drive, number, ring, places }) {
   const { slot, directory, is_up: isUp, cause, size_bytes: size, free_bytes: free, errors } = drive;
   const shards = places?.blocks.flatMap((block) => block.shards).filter((shard) => shard.slot === slot) ?? [];
@@ -55,7 +51,7 @@ export function DriveCell({ drive, number, ring, places }) {
 /**
  * The ring, rolled out: marks where keys fall that this drive holds, and a line where the one is that was looked for.
  *
- * @param {{ring: Ring, slot: string, places?: Places}} props
+ * @param {{ring: Api.RingShape, slot: string, places?: Api.Explanation}} props
  */
 function Strip({ ring: { homes, slots, partitions }, slot, places }) {
   const held = homes.flatMap((home, arc) => (home.some((at) => slots[at] === slot) ? [arc] : []));
@@ -78,12 +74,12 @@ function Strip({ ring: { homes, slots, partitions }, slot, places }) {
   );
 }
 
-/** @param {import("../admin.js").ClusterNode} node */
+/** @param {Api.Node} node */
 export const isOnline = ({ state }) => ["self", "alive", "suspect"].includes(state);
 
 /**
  * Return the nodes that should be online but are not.
  *
- * @param {{nodes: import("../admin.js").ClusterNode[]}} cluster
+ * @param {{nodes: Api.Node[]}} cluster
  */
 export const offlineNodes = ({ nodes }) => nodes.filter((node) => !isOnline(node) && !node.out);

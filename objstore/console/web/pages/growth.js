@@ -6,8 +6,6 @@ import { h, useEffect } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../admin.js").Growth} Growth */
-
 const HOUR_MS = 3_600_000;
 /** Samples are hours apart: what is so close to a day or a month is called so. */
 const SPANS = /** @type {const} */ ([
@@ -18,7 +16,7 @@ const SPANS = /** @type {const} */ ([
 /**
  * Return the time that growth is counted over, in words.
  *
- * @param {Growth} growth
+ * @param {Api.Growth} growth
  */
 export function spanOf({ since }) {
   const begin = new Date(since);
@@ -33,7 +31,7 @@ export function spanOf({ since }) {
  */
 const signed = (value, format) => (value < 0 ? "−" : "+") + format(Math.abs(value));
 
-/** @param {Growth} growth */
+/** @param {Api.Growth} growth */
 function amounts({ bytes, objects }) {
   if (!bytes && !objects) return [t("growth.none")];
   return [signed(bytes, formatBytes), `${signed(objects, formatNumber)} ${t("objects.word", { count: Math.abs(objects) })}`];
@@ -42,7 +40,7 @@ function amounts({ bytes, objects }) {
 /**
  * A cell of the list of buckets.
  *
- * @param {{growth: Growth | undefined, isShort: boolean}} props
+ * @param {{growth: Api.Growth | undefined, isShort: boolean}} props
  */
 export function GrowthCell({ growth, isShort }) {
   const [first, second] = growth ? amounts(growth) : [];

@@ -34,7 +34,7 @@ export function Page() {
   );
 }
 
-/** @param {import("../data_services.js").Import & {reload: () => Promise<void>}} props */
+/** @param {Api.ImportStatus & {reload: () => Promise<void>}} props */
 function ImportRow({ id, source, state, updated, is_stale: isStale, progress, reload }) {
   const { bytes_copied: copied, bytes_left: left, bytes_per_second: speed, failed, failures, is_listed: isListed } = progress;
   const isActive = ACTIVE.includes(state) && !isStale;

@@ -13,7 +13,6 @@ import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
 /** @typedef {import("../documents.js").Node} Node */
-/** @typedef {import("../lifecycle.js").DryRun} DryRun */
 /** @typedef {import("./lifecycle.js").Store} Store */
 
 const DAY_MS = 86_400_000;
@@ -49,7 +48,7 @@ function suggestedDate(rules) {
  * @param {string | undefined | null} at undefined for now; null runs nothing
  */
 function useDryRun({ bucket, configuration }, rules, at) {
-  const [totals, setTotals] = useState(/** @type {DryRun | undefined} */ (undefined));
+  const [totals, setTotals] = useState(/** @type {Api.LifecyclePreview | undefined} */ (undefined));
   const run = async (/** @type {AbortSignal} */ signal) => {
     setTotals(undefined);
     if (at !== null) for await (const next of dryRun(bucket, rules && { ...configuration, rules }, at, signal)) setTotals(next);
@@ -118,7 +117,7 @@ function Outcome({ totals, error, reload, versions }) {
   ];
 }
 
-/** @param {import("../lifecycle.js").Effect} props */
+/** @param {Api.LifecycleResult} props */
 function EffectRow({ rule_id: rule, action, storage_class: storageClass, count, bytes, samples }) {
   const names = [...new Set(samples.map(({ key }) => key))].map(quoted).join(", ");
   return h(

@@ -18,7 +18,6 @@ import { useRepeated } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../master_keys.js").MasterKeys} MasterKeys */
 /** @typedef {{reload: () => Promise<void>}} Reloads */
 
 const REFRESH_MS = 5000;
@@ -53,7 +52,7 @@ export function Page() {
   );
 }
 
-/** @param {MasterKeys & Reloads} props */
+/** @param {Api.MasterKeys & Reloads} props */
 function Storage({ protection, is_beside_data: isBesideData, needs_protect: needsProtect, vault, error, reload }) {
   const run = () => protectMasterKeys().then(reload);
   const protect = () =>
@@ -92,7 +91,7 @@ function Storage({ protection, is_beside_data: isBesideData, needs_protect: need
   ];
 }
 
-/** @param {MasterKeys["rewrap"] & Reloads} props */
+/** @param {Api.MasterKeys["rewrap"] & Reloads} props */
 function Rewrap({ is_running: isRunning, rewrapped: count, failed, error, ended, reload }) {
   if (!isRunning && !ended && !error) return null;
   const again = () => void startRewrap().then(reload, (failure) => say(explain(failure), { isError: true }));
@@ -111,7 +110,7 @@ function Rewrap({ is_running: isRunning, rewrapped: count, failed, error, ended,
   );
 }
 
-/** @param {{keys: MasterKeys["keys"]} & Reloads} props */
+/** @param {{keys: Api.MasterKeys["keys"]} & Reloads} props */
 const Table = ({ keys, reload }) =>
   h(
     "table",
@@ -134,7 +133,7 @@ const Table = ({ keys, reload }) =>
     ),
   );
 
-/** @param {import("../master_keys.js").MasterKey & Reloads} props */
+/** @param {Api.MasterKey & Reloads} props */
 function Row({ name, arn, provider, version, created, is_default: isDefault, error, reload }) {
   const run = async () => {
     await rotateMasterKey(name);

@@ -11,8 +11,6 @@ import { useRepeated } from "../state/repeated.js";
 import { t } from "../texts.js";
 import { bytesPerSecond, LatencyChart, milliseconds, RequestsChart, TrafficChart, UsageChart } from "./charts.js";
 
-/** @typedef {import("../admin.js").Point} Point */
-
 const LOOK_MS = 30_000;
 const SPANS = /** @type {const} */ (["hour", "day", "month"]);
 
@@ -55,7 +53,7 @@ export function Page({ place: { query } }) {
   );
 }
 
-/** @param {{points: Point[], step_s: number}} props */
+/** @param {{points: Api.Point[], step_s: number}} props */
 function Table({ points, step_s }) {
   const columns = /** @type {const} */ ([
     "metrics.requests",

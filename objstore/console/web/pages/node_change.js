@@ -10,9 +10,7 @@ import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { schemeWords } from "./drive.js";
 
-/** @typedef {import("../admin.js").ClusterNode} ClusterNode */
-/** @typedef {import("../admin.js").Outlook} Outlook */
-/** @typedef {{kind: "add" | "drain" | "remove", node: ClusterNode, before: ClusterNode[], changed: () => unknown}} Change */
+/** @typedef {{kind: "add" | "drain" | "remove", node: Api.Node, before: Api.Node[], changed: () => unknown}} Change */
 
 /** @param {Change} change */
 export const openNodeChange = (change) => openDialog((close) => h(Question, { ...change, close }));
@@ -40,7 +38,7 @@ function Question({ kind, node: { address }, before, changed, close }) {
   );
 }
 
-/** @param {{outlook: Outlook, before: ClusterNode[]}} props */
+/** @param {{outlook: Api.Outlook, before: Api.Node[]}} props */
 function Plan({ outlook, before }) {
   const { moves_bytes: bytes, takes_s: seconds, nodes, shards } = outlook;
   const shares = new Map(before.map(({ address, share }) => [address, share]));

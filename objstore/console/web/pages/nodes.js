@@ -13,22 +13,16 @@ import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { may } from "../state/session.js";
-import { said, t } from "../texts.js";
+import { said, t, textOr } from "../texts.js";
 import { DriveCell, isOnline, offlineNodes, schemeWords } from "./drive.js";
 import { openNodeChange } from "./node_change.js";
-
-/** @typedef {import("../admin.js").Cluster} Cluster */
-/** @typedef {import("../admin.js").ClusterNode} ClusterNode */
-/** @typedef {import("../admin.js").ClusterNodes} ClusterNodes */
-/** @typedef {import("../admin.js").Drive} Drive */
-/** @typedef {import("../admin.js").Places} Places */
 
 const LOOK_MS = 10_000;
 const LOOK_AT_MOVE_MS = 2000;
 const USUAL_PACE = 50;
 const PACES = [5, 10, 25, USUAL_PACE, 75, 100];
 
-/** @param {Cluster & {places?: Places, children?: import("../preact.js").ComponentChildren}} props */
+/** @param {Api.Cluster & {places?: Api.Explanation, children?: import("../preact.js").ComponentChildren}} props */
 export function Nodes({ scheme, drives, ring, problems, places, children }) {
   const loaded = useLoaded((signal) => readNodes(signal), []);
   const { data, reload } = loaded;
@@ -60,8 +54,8 @@ export function Nodes({ scheme, drives, ring, problems, places, children }) {
 /**
  * The box says on which node it is, and that this one does not answer.
  *
- * @param {Drive} drive
- * @param {ClusterNode} node
+ * @param {Api.Drive} drive
+ * @param {Api.Node} node
  */
 const withoutNode = (drive, node) => ({
   ...drive,
@@ -69,7 +63,7 @@ const withoutNode = (drive, node) => ({
   cause: isOnline(node) ? drive.cause : "",
 });
 
-/** @param {ClusterNodes & Pick<Cluster, "scheme" | "problems">} props */
+/** @param {Api.Nodes & Pick<Api.Cluster, "scheme" | "problems">} props */
 function Standing({ nodes, next_loss: nextLoss, scheme, problems }) {
   const away = offlineNodes({ nodes }).length;
   const title = away ? t("nodes.away", { count: away, all: nodes.length }) : t("nodes.all", { count: nodes.length });
@@ -83,7 +77,7 @@ function Standing({ nodes, next_loss: nextLoss, scheme, problems }) {
   );
 }
 
-/** @param {ClusterNodes & {changed: () => unknown}} props */
+/** @param {Api.Nodes & {changed: () => unknown}} props */
 function Move({ pace, move, changed }) {
   const set = async (/** @type {number | undefined} */ next) => {
     try {
@@ -124,14 +118,14 @@ function Move({ pace, move, changed }) {
 }
 
 /**
- * @param {{node: ClusterNode, cluster: ClusterNodes, changed: () => unknown,
+ * @param {{node: Api.Node, cluster: Api.Nodes, changed: () => unknown,
  *   children?: import("../preact.js").ComponentChildren}} props
  */
 function NodeBox({ node, cluster, changed, children }) {
   const { address, state, problem, zone, out, share } = node;
   const isThere = isOnline(node);
   const zones = new Set(cluster.nodes.map((one) => one.zone));
-  const holds = out && t(out === "drained" && cluster.is_in_place ? "node-out.empty" : `node-out.${out}`);
+  const holds = out && textOr(out === "drained" && cluster.is_in_place ? "node-out.empty" : `node-out.${out}`, out);
   const about = [
     holds || (node.holds_data ? t("node.share", { percent: Math.round(100 * share) }) : t("node.no-data")),
     zones.size > 1 && zone,
@@ -143,7 +137,7 @@ function NodeBox({ node, cluster, changed, children }) {
       "header",
       null,
       h("h2", null, h(Name, null, address)),
-      h("span", { class: `state ${isThere ? "good" : "bad"}` }, t(`node.${state}`)),
+      h("span", { class: `state ${isThere ? "good" : "bad"}` }, textOr(`node.${state}`, state)),
     ),
     h("p", { class: "quiet" }, about.filter(Boolean).join(" · ")),
     problem && h("p", { class: "bad" }, h(Name, null, said(problem))),
@@ -152,7 +146,7 @@ function NodeBox({ node, cluster, changed, children }) {
   );
 }
 
-/** @param {{node: ClusterNode, isThere: boolean, cluster: ClusterNodes, changed: () => unknown}} props */
+/** @param {{node: Api.Node, isThere: boolean, cluster: Api.Nodes, changed: () => unknown}} props */
 function Actions({ node, isThere, cluster, changed }) {
   const isLast = !cluster.nodes.some((one) => one !== node && one.holds_data && !one.out);
   if (!node.holds_data || (node.out ? !isThere : isLast)) return null;

@@ -28,7 +28,6 @@ import {
 import { RequestsChart, TrafficChart } from "./charts.js";
 import { offlineNodes, schemeWords } from "./drive.js";
 
-/** @typedef {import("../admin.js").BucketRow} BucketRow */
 /** @typedef {import("../preact.js").ComponentChildren} Children */
 /** @template T @typedef {import("../state/loading.js").Loaded<T>} Loaded */
 
@@ -51,7 +50,7 @@ function useSource(isAllowed, read, refresh_ms = REFRESH_MS) {
 
 /** @param {AbortSignal} signal */
 async function listAllBuckets(signal) {
-  /** @type {BucketRow[]} */
+  /** @type {Api.Bucket[]} */
   const all = [];
   for (let after = /** @type {string | null} */ (""); after !== null; ) {
     const page = await listBuckets({ after, limit: 1000 }, signal);
@@ -124,7 +123,7 @@ const tile = (title, loaded, draw) =>
     showLoaded(loaded, (data) => data && draw(data)),
   );
 
-/** @param {import("../admin.js").Cluster & {nodes?: import("../admin.js").ClusterNodes | null, isHealing: boolean}} props */
+/** @param {Api.Cluster & {nodes?: Api.Nodes | null, isHealing: boolean}} props */
 function Health({ state, drives, problems, scheme, nodes, isHealing }) {
   const offline = drives.filter((drive) => !drive.is_up).length;
   const isHealthy = state === "ready" && !offline && !Object.keys(problems).length && !(nodes && offlineNodes(nodes).length);
@@ -136,14 +135,14 @@ function Health({ state, drives, problems, scheme, nodes, isHealing }) {
   ];
 }
 
-/** @param {BucketRow[]} buckets */
+/** @param {Api.Bucket[]} buckets */
 const totalsOf = (buckets) => ({
   stored_bytes: buckets.reduce((all, bucket) => all + usedBytes(bucket), 0),
   objects: buckets.reduce((all, bucket) => all + (bucket.objects ?? 0), 0),
   buckets: buckets.filter((bucket) => bucket.objects !== null).length,
 });
 
-/** @param {{stored_bytes: number, objects: number, buckets: number} & Partial<import("../admin.js").Capacity>} props */
+/** @param {{stored_bytes: number, objects: number, buckets: number} & Partial<Api.Capacity>} props */
 const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physical, is_physical_partial: isPartial }) => [
   h("p", { class: "figure" }, formatBytes(bytes)),
   h("p", null, t("overview.objects", { objects, buckets })),
@@ -159,7 +158,7 @@ const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physica
   h("p", { class: "quiet" }, t(physical === undefined ? "overview.stored.about" : "overview.sizes.about")),
 ];
 
-/** @param {import("../admin.js").Capacity} props */
+/** @param {Api.Capacity} props */
 const Capacity = ({ size_bytes: size, free_bytes: free }) => [
   h("p", { class: "figure" }, t("overview.free", { size: formatBytes(free) })),
   h("progress", { value: size - free, max: size || 1, "aria-label": t("drive.used") }),

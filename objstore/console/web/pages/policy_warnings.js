@@ -9,8 +9,6 @@ import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../admin.js").PolicyWarning} PolicyWarning */
-
 /** @param {unknown} policies the warnings are loaded again whenever this value changes */
 export const usePolicyWarnings = (policies) =>
   useLoaded(async (signal) => (policies ? listPolicyWarnings(signal) : []), [policies]);
@@ -30,7 +28,7 @@ export const Unsupported = ({ parts }) =>
 /**
  * Return the page that shows a policy, if there is one. Users and groups of other accounts have none.
  *
- * @param {PolicyWarning} warning
+ * @param {Api.PolicyWarning} warning
  * @param {string | undefined} account
  */
 function placeOf({ kind, arn }, account) {
@@ -40,7 +38,7 @@ function placeOf({ kind, arn }, account) {
   return arn.startsWith(`arn:aws:iam::${account}:group/`) ? href("group", name) : undefined;
 }
 
-/** @param {{loaded: import("../state/loading.js").Loaded<PolicyWarning[]>}} props */
+/** @param {{loaded: import("../state/loading.js").Loaded<Api.PolicyWarning[]>}} props */
 export function PolicyWarnings({ loaded: { data = [], error, reload } }) {
   const account = useSession()?.user?.account_id;
   if (error) return h(Failure, { error, retry: () => void reload() });

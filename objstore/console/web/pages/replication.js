@@ -127,7 +127,7 @@ export function Replication({ bucket }) {
 export function ReplicationStatus({ bucket }) {
   const loaded = useLoaded((signal) => readReplication(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
-  const item = (/** @type {import("../data_services.js").Destination} */ destination) => {
+  const item = (/** @type {Api.DestinationStatus} */ destination) => {
     const { name, is_scanning: isScanning, scanned, failures, lost_deletes: lost } = destination;
     const question = { title: t("resync.title", { name: quoted(name) }), about: t("resync.about"), action: t("resync") };
     const run = () => confirm({ ...question, isDanger: false, run: () => resync(bucket, name).then(loaded.reload) });

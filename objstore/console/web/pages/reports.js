@@ -80,7 +80,7 @@ const inventoryFields = () => [
   { label: t("inventory.fields"), type: "several", options: COLUMNS, ...listAt("Field", "OptionalFields") },
 ];
 
-/** @param {import("../data_services.js").InventoryStatus} status */
+/** @param {Api.InventoryStatus} status */
 const statusRows = ({ state, rows, next_run: next, error, last }) => [
   [
     t("inventory.next"),

@@ -13,9 +13,6 @@ import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../data_services.js").Restore} Restore */
-/** @typedef {import("../data_services.js").RestoreRequest} RestoreRequest */
-
 const REFRESH_MS = 500;
 /** The options that override a kind of failure. Each is offered only after a dry run has met that failure. */
 const OVERRIDES = /** @type {const} */ ([
@@ -26,7 +23,7 @@ const OVERRIDES = /** @type {const} */ ([
 /**
  * Start a dry run and show its result, from which the user can start the restore.
  *
- * @param {RestoreRequest} request
+ * @param {Api.NewRestore} request
  * @param {() => unknown} changed called when the restore starts and when it ends
  */
 export async function reviewRestore(request, changed) {
@@ -35,15 +32,15 @@ export async function reviewRestore(request, changed) {
 }
 
 /**
- * @param {Restore} first
+ * @param {Api.Restore} first
  * @param {() => unknown} changed
  */
 export const showRestore = (first, changed) => openDialog((close) => h(RestoreProgress, { first, changed, close }));
 
-/** @param {Restore} restore */
+/** @param {Api.Restore} restore */
 const titleOf = ({ snapshot }) => t(snapshot ? "snapshot.restore" : "pitr");
 
-/** @param {Restore} first */
+/** @param {Api.Restore} first */
 function useRestore(first) {
   const loaded = useLoaded((signal) => readRestore(first, signal), [first.id]);
   const restore = loaded.data ?? first;
@@ -52,7 +49,7 @@ function useRestore(first) {
   return { restore, isRunning, reload: loaded.reload, report: showLoaded(loaded, (one) => h(Report, one)) };
 }
 
-/** @param {{request: RestoreRequest, dryRun: Restore, changed: () => unknown, close: () => void}} props */
+/** @param {{request: Api.NewRestore, dryRun: Api.Restore, changed: () => unknown, close: () => void}} props */
 function Review({ request, dryRun, changed, close }) {
   const { restore, isRunning, report } = useRestore(dryRun);
   const [skips, setSkips] = useState(false);
@@ -90,7 +87,7 @@ function Review({ request, dryRun, changed, close }) {
   );
 }
 
-/** @param {{first: Restore, changed: () => unknown, close: () => void}} props */
+/** @param {{first: Api.Restore, changed: () => unknown, close: () => void}} props */
 function RestoreProgress({ first, changed, close }) {
   const { isRunning, reload, report } = useRestore(first);
   useEffect(() => void changed(), [isRunning]);
@@ -110,7 +107,7 @@ function RestoreProgress({ first, changed, close }) {
 }
 
 /**
- * @param {Restore} restore
+ * @param {Api.Restore} restore
  * @returns {import("../parts/settings.js").State}
  */
 export function restoreState({ state, failed, skipped }) {
@@ -118,7 +115,7 @@ export function restoreState({ state, failed, skipped }) {
   return { text: t(`pitr.${state}`), kind: state === "done" ? "good" : state === "failed" ? "bad" : undefined };
 }
 
-/** @param {Restore} restore */
+/** @param {Api.Restore} restore */
 export function restoreRows(restore) {
   const { dry_run: isDryRun, restored, bytes, deleted, state, position, error } = restore;
   const counts = /** @type {const} */ (["unchanged", "skipped", "failed", "customer_encrypted"]);
@@ -131,7 +128,7 @@ export function restoreRows(restore) {
   ];
 }
 
-/** @param {Restore} restore */
+/** @param {Api.Restore} restore */
 function Report(restore) {
   const { dry_run: isDryRun, changes, failures, restored, deleted, failed } = restore;
   const { text, kind = "" } = restoreState(restore);

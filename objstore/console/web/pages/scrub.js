@@ -16,15 +16,13 @@ import { useRepeated } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { said, t } from "../texts.js";
 
-/** @typedef {import("../scrub.js").Scrub} Scrub */
-
 const REFRESH_MS = 2000;
 const CONTROLS = /** @type {const} */ ({ idle: ["start", "play"], running: ["pause", "pause"], paused: ["resume", "play"] });
 
 export function Page() {
   const loaded = useLoaded(readScrub, []);
   useRepeated(loaded.reload, REFRESH_MS);
-  const control = (/** @type {import("../scrub.js").ScrubAction} */ action) => () =>
+  const control = (/** @type {Api.ScrubCommand["action"]} */ action) => () =>
     void controlScrub(action).then(loaded.reload, (error) => say(explain(error), { isError: true }));
   const [action, icon] = CONTROLS[loaded.data?.state ?? "idle"];
   return h(
@@ -59,7 +57,7 @@ const Facts = ({ rows }) =>
 /** @param {string} time */
 const fullTime = (time) => formatFullTime(new Date(time));
 
-/** @param {Scrub} props */
+/** @param {Api.ScrubStatus} props */
 function Schedule({ state, next, last_complete: lastComplete, interval_s: interval, rate_bytes: rate }) {
   const pending = state === "running" && interval ? t("scrub.after-this") : t("scrub.unscheduled");
   /** @type {[string, string][]} */
@@ -72,7 +70,7 @@ function Schedule({ state, next, last_complete: lastComplete, interval_s: interv
   return h("section", { class: "move facts" }, h("h2", null, t("scrub.schedule")), h(Facts, { rows }));
 }
 
-/** @param {{pass: import("../scrub.js").Pass, title: string}} props */
+/** @param {{pass: Api.ScrubPass, title: string}} props */
 function Pass({ pass, title }) {
   const { bucket, started, ended, result, percent, objects, bytes, skipped } = pass;
   const outcome = result === "running" ? t("percent", { count: Math.floor(percent) }) : t(`pass.${result}`);
@@ -119,7 +117,7 @@ function Losses({ count }) {
   );
 }
 
-/** @param {{loss: import("../scrub.js").Unrecoverable}} props */
+/** @param {{loss: Api.UnrecoverableObject}} props */
 function Loss({ loss }) {
   const { bucket, key, version_id: version, upload_id: upload, cause, found, snapshots, is_in_window: isInWindow } = loss;
   // An incomplete upload has no page of its own. The bucket's settings list it.

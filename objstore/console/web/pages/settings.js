@@ -260,7 +260,7 @@ function Contents({ bucket }) {
   ];
 }
 
-/** @param {{row: import("../admin.js").BucketRow, changed: () => Promise<void>}} props */
+/** @param {{row: Api.Bucket, changed: () => Promise<void>}} props */
 function Deletion({ row, changed }) {
   const [objects, versions] = [row.objects ?? 0, row.versions ?? 0];
   const clear = () => removeObjects(row.name, { keys: [], folders: [""] }, changed, { withVersions: true });

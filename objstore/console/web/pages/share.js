@@ -20,8 +20,6 @@ const SPANS = /** @type {const} */ ([
   ["week", WEEK_S],
 ]);
 
-/** @typedef {import("../admin.js").Share} Share */
-
 /**
  * Create a link and copy it.
  *
@@ -39,14 +37,14 @@ export async function share(bucket, key, version) {
   }
 }
 
-/** @param {Share} link */
+/** @param {Api.ShownShare} link */
 function copyLink(link) {
   const time = formatFullTime(new Date(link.expires));
   const text = `${t("share.copied", { time })} ${t("share.address", { url: new URL(link.url).origin })}`;
   return copy(link.url, text, { label: t("share.change"), run: () => openDialog((close) => h(Change, { link, close })) });
 }
 
-/** @param {{link: Share, close: () => void}} props a link of temporary credentials has no ID */
+/** @param {{link: Api.ShownShare, close: () => void}} props a link of temporary credentials has no ID */
 function Change({ link, close }) {
   const { id, bucket, key, url } = link;
   const [seconds, setSeconds] = useState(String(DAY_S));

@@ -14,8 +14,6 @@ import { useLoaded } from "../state/loading.js";
 import { session } from "../state/session.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../admin.js").Share} Share */
-
 export function Page() {
   const loaded = useLoaded((signal) => listShares(signal), []);
   const about = t(session.get()?.user?.is_temporary ? "share.temporary" : "share.none.about");
@@ -31,7 +29,7 @@ export function Page() {
   );
 }
 
-/** @param {{shares: Share[], reload: () => Promise<void>}} props */
+/** @param {{shares: Api.ShownShare[], reload: () => Promise<void>}} props */
 const Table = ({ shares, reload }) =>
   h(
     "table",
@@ -57,7 +55,7 @@ const Table = ({ shares, reload }) =>
     ),
   );
 
-/** @param {{share: Share, reload: () => Promise<void>}} props */
+/** @param {{share: Api.ShownShare, reload: () => Promise<void>}} props */
 function Row({ share, reload }) {
   const { id, bucket, key, url, by, expires, fetched, last_fetched: lastFetched } = share;
   const version = share.version_id ?? undefined;

@@ -14,11 +14,9 @@ import { compareSnapshot, SNAPSHOT_PARAMETER, snapshotName } from "../snapshots.
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../snapshots.js").Snapshot} Snapshot */
-
 const FIRST_ROWS = 200;
 
-/** @param {{bucket: string, snapshot: Snapshot, close: () => void}} props */
+/** @param {{bucket: string, snapshot: Api.BucketSnapshot, close: () => void}} props */
 export function SnapshotBrowser({ bucket, snapshot, close }) {
   const [{ prefix, after }, setPlace] = useState({ prefix: "", after: {} });
   const open = (/** @type {string} */ next) => setPlace({ prefix: next, after: {} });
@@ -55,7 +53,7 @@ export function SnapshotBrowser({ bucket, snapshot, close }) {
   );
 }
 
-/** @param {{bucket: string, snapshot: Snapshot, all: Snapshot[], close: () => void}} props */
+/** @param {{bucket: string, snapshot: Api.BucketSnapshot, all: Api.BucketSnapshot[], close: () => void}} props */
 export function SnapshotComparison({ bucket, snapshot, all, close }) {
   const [to, setTo] = useState("");
   const [prefix, setPrefix] = useState("");

@@ -12,8 +12,7 @@ import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../snapshots.js").Schedule} Schedule */
-/** @typedef {{bucket: string, all: Schedule[], changed: () => Promise<void>}} Shared */
+/** @typedef {{bucket: string, all: Api.SnapshotSchedule[], changed: () => Promise<void>}} Shared */
 
 const REFRESH_MS = 5000;
 const PERIODS_S = [15, 60, 6 * 60, 24 * 60, 7 * 24 * 60].map((minutes) => minutes * 60);
@@ -34,7 +33,7 @@ export function SnapshotSchedules({ bucket }) {
   });
 }
 
-/** @param {Shared & {schedule: Schedule}} props */
+/** @param {Shared & {schedule: Api.SnapshotSchedule}} props */
 function ScheduleRow({ schedule, ...shared }) {
   const { name, every_seconds: seconds, keep, state, next_run: next, error } = schedule;
   const edit = () => openDialog((close) => h(ScheduleForm, { ...shared, old: schedule, close }));
@@ -65,7 +64,7 @@ function ScheduleRow({ schedule, ...shared }) {
   );
 }
 
-/** @param {Shared & {old?: Schedule, close: () => void}} props */
+/** @param {Shared & {old?: Api.SnapshotSchedule, close: () => void}} props */
 function ScheduleForm({ bucket, all, changed, old, close }) {
   const [name, setName] = useState(old?.name ?? "");
   const [seconds, setSeconds] = useState(old?.every_seconds ?? 3600);

@@ -16,8 +16,6 @@ import { t } from "../texts.js";
 import { reviewRestore } from "./restore_job.js";
 import { SnapshotBrowser, SnapshotComparison } from "./snapshot_contents.js";
 
-/** @typedef {import("../snapshots.js").Snapshot} Snapshot */
-
 const REFRESH_MS = 5000;
 const DURATIONS_S = [1, 12, 24, 7 * 24, 30 * 24].map((hours) => hours * 3600);
 
@@ -43,7 +41,7 @@ export function Snapshots({ bucket }) {
   ];
 }
 
-/** @param {{bucket: string, snapshot: Snapshot, all: Snapshot[], changed: () => Promise<void>}} props */
+/** @param {{bucket: string, snapshot: Api.BucketSnapshot, all: Api.BucketSnapshot[], changed: () => Promise<void>}} props */
 function SnapshotRow({ bucket, snapshot, all, changed }) {
   const { id, created, objects, bytes, retained_bytes: retained } = snapshot;
   const name = snapshotName(snapshot);
@@ -90,7 +88,7 @@ function NewSnapshot({ bucket, changed, close }) {
   );
 }
 
-/** @param {{bucket: string, snapshot: Snapshot, changed: () => Promise<void>, close: () => void}} props */
+/** @param {{bucket: string, snapshot: Api.BucketSnapshot, changed: () => Promise<void>, close: () => void}} props */
 function RestoreForm({ bucket, snapshot, changed, close }) {
   const [prefix, setPrefix] = useState("");
   const run = () => reviewRestore({ bucket, prefix, snapshot: snapshot.id }, changed);
@@ -101,7 +99,7 @@ function RestoreForm({ bucket, snapshot, changed, close }) {
   );
 }
 
-/** @param {{bucket: string, snapshot: Snapshot, close: () => void}} props */
+/** @param {{bucket: string, snapshot: Api.BucketSnapshot, close: () => void}} props */
 function CredentialsForm({ bucket, snapshot, close }) {
   const [seconds, setSeconds] = useState(String(DURATIONS_S[1]));
   const run = async () => {
@@ -117,7 +115,7 @@ function CredentialsForm({ bucket, snapshot, close }) {
   );
 }
 
-/** @param {{pinned: import("../snapshots.js").Pinned, close: () => void}} props */
+/** @param {{pinned: Api.PinnedCredentials, close: () => void}} props */
 function Credentials({ pinned, close }) {
   const lines = Object.entries({
     AWS_ACCESS_KEY_ID: pinned.access_key_id,

@@ -14,15 +14,6 @@ import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-/** @typedef {{levels: string[], tables: string[], views?: string[]}} Namespace */
-/** @typedef {{clients: Record<string, string>, namespaces: Namespace[]}} Warehouse */
-/**
- * @typedef {{location: string, metadata_location: string, format_version: number, partitioning: string[],
- *   properties: Record<string, string>, snapshots_count: number,
- *   columns: {name: string, type: string, is_required: boolean, doc: string}[],
- *   snapshots: {id: string, timestamp_ms: number, operation: string, refs: string[], summary: Record<string, string>}[]}} Table
- */
-
 const SEPARATOR = "\x1f";
 const CLIENTS = {
   pyiceberg: "PyIceberg (.pyiceberg.yaml)",
@@ -69,7 +60,7 @@ function Warehouses() {
 /** @param {{bucket: string}} props */
 function Namespaces({ bucket }) {
   const path = `/${encodeURIComponent(bucket)}`;
-  const loaded = useLoaded((signal) => /** @type {Promise<Warehouse>} */ (read(path, signal)), [path]);
+  const loaded = useLoaded((signal) => /** @type {Promise<Api.WarehouseStatus>} */ (read(path, signal)), [path]);
   return showLoaded(loaded, ({ namespaces, clients }) =>
     h(
       "div",
@@ -119,7 +110,7 @@ function Namespaces({ bucket }) {
 /** @param {{bucket: string, namespace: string, name: string}} props */
 function TableDetails({ bucket, namespace, name }) {
   const path = `/${encodeURIComponent(bucket)}/table?${asked({ namespace, name })}`;
-  const loaded = useLoaded((signal) => /** @type {Promise<Table>} */ (read(path, signal)), [path]);
+  const loaded = useLoaded((signal) => /** @type {Promise<Api.TableDescription>} */ (read(path, signal)), [path]);
   return showLoaded(loaded, (table) => {
     const rows = [
       [t("tables.location"), table.location],
@@ -149,7 +140,7 @@ function TableDetails({ bucket, namespace, name }) {
   });
 }
 
-/** @param {Table} table */
+/** @param {Api.TableDescription} table */
 function Snapshots({ snapshots, snapshots_count: count }) {
   if (!count) return h("p", null, t("tables.no-snapshots"));
   const rows = snapshots.map(({ id, timestamp_ms: at, operation, refs, summary }) => [

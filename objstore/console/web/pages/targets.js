@@ -16,9 +16,6 @@ import { usePolling } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
 
-/** @typedef {import("../data_services.js").Target} Target */
-/** @typedef {import("../data_services.js").TargetKind} TargetKind */
-
 const REFRESH_MS = 10_000;
 const KEYS = ["access_key", "secret_key"];
 const MANAGE = "objstore:ManageTargets";
@@ -47,7 +44,7 @@ export function Page() {
   );
 }
 
-/** @param {{target: Target, reload: () => Promise<void>}} props */
+/** @param {{target: Api.TargetStatus, reload: () => Promise<void>}} props */
 function TargetRow({ target, reload }) {
   const { name, kind, url, arn, options, secrets, source, status, error } = target;
   const test = async () => {
@@ -83,7 +80,7 @@ function TargetRow({ target, reload }) {
   );
 }
 
-/** @param {{kinds: TargetKind[], reload: () => Promise<void>, close: () => void}} props */
+/** @param {{kinds: Api.TargetKindInfo[], reload: () => Promise<void>, close: () => void}} props */
 function TargetForm({ kinds, reload, close }) {
   const [name, setName] = useState("");
   const [kind, setKind] = useState(kinds[0]);
@@ -93,7 +90,7 @@ function TargetForm({ kinds, reload, close }) {
     setKind(kinds.find((one) => one.kind === chosen) ?? kind);
     setValues({});
   };
-  const control = (/** @type {TargetKind["options"][number]} */ option) => {
+  const control = (/** @type {Api.TargetKindInfo["options"][number]} */ option) => {
     const set = (/** @type {string} */ value) => setValues((old) => ({ ...old, [option.name]: value }));
     const shared = { key: option.name, label: option.name, hint: option.meaning };
     const value = values[option.name];

@@ -4,17 +4,7 @@ import { h } from "../preact.js";
 import { ask } from "../request.js";
 import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
-import { t } from "../texts.js";
-
-/** @typedef {{count: number, limited_by: ("catalog" | "data" | "etcd" | "coordinator" | "control store")[]}} LossLimit */
-/**
- * @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null,
- *   drives_after_node: LossLimit | null}} LossLimits
- */
-/**
- * @typedef {{tolerance: number, no_data_loss: LossLimits, reads: LossLimits, writes: LossLimits,
- *   is_lower_bound: boolean, notes: string[], data: string | null}} FaultTolerance
- */
+import { t, textOr } from "../texts.js";
 
 const LOOK_MS = 10_000;
 const GUARANTEES = /** @type {const} */ (["no_data_loss", "reads", "writes"]);
@@ -22,7 +12,7 @@ const KINDS = /** @type {const} */ (["nodes", "drives", "zones", "drives_after_n
 
 export function Tolerance() {
   const { data, error, reload } = useLoaded(
-    (signal) => /** @type {Promise<FaultTolerance>} */ (ask("GET", "api/v1/tolerance", undefined, signal)),
+    (signal) => /** @type {Promise<Api.FaultTolerance>} */ (ask("GET", "api/v1/tolerance", undefined, signal)),
     [],
   );
   useRepeated(reload, LOOK_MS);
@@ -70,11 +60,11 @@ export function Tolerance() {
 }
 
 /**
- * @param {LossLimit | null} limit
+ * @param {Api.LossLimit | null} limit
  * @param {string} negative the text for -1
  */
 function limitWords(limit, negative) {
   if (!limit) return "";
-  const components = limit.limited_by.map((name) => t(`tolerance.by.${name === "control store" ? "control-store" : name}`));
+  const components = limit.limited_by.map((name) => textOr(`tolerance.by.${name.replace(" ", "-")}`, name));
   return `${limit.count < 0 ? negative : limit.count} (${components.join(", ")})`;
 }
