@@ -7,7 +7,6 @@ The directory gets its name only after the last step.
 from __future__ import annotations
 
 import argparse
-import gzip
 import hashlib
 import os
 import re
@@ -168,15 +167,13 @@ class Release:
         """Building the container image, and serving with it."""
         tag = f"objstore:{self.version}"
         self._build_with_engine("image", containers.RELEASE, "--tag", tag)
-        run(sys.executable, ROOT / "tools/image_smoke.py", self.engine, tag)
         inspect = [self.engine, "image", "inspect", "--format={{.Architecture}}", tag]
         architecture = subprocess.check_output(inspect, text=True).strip()
-        run(self.engine, "save", "--output", self.work / "image.tar", tag)
-        with (
-            (self.work / "image.tar").open("rb") as plain,
-            gzip.open(self.output / f"{self.name}-image-{architecture}.tar.gz", "wb", 6) as packed,
-        ):
-            shutil.copyfileobj(plain, packed)
+        # Not compressed, because Debian 12's Podman fails to load it with gzip.
+        archive = self.output / f"{self.name}-image-{architecture}.tar"
+        run(self.engine, "save", "--output", archive, tag)
+        run(self.engine, "load", "--input", archive)
+        run(sys.executable, ROOT / "tools/image_smoke.py", self.engine, tag)
 
     def packages(self) -> None:
         """Building the Debian packages."""
