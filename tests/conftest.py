@@ -80,10 +80,31 @@ DISK_TESTS = (
 )
 MEMORY_TESTS = (
     # System tests that would spend much of their time waiting for syncs, which are not their subject.
+    "tests/compatibility/test_feature_gate.py",
     "tests/compatibility/test_rolling_upgrade.py",
+    "tests/compatibility/test_snapshot_stores.py",
+    "tests/compatibility/test_stores.py",
+    "tests/cost/test_step_costs.py",
+    "tests/crash/test_etcd_faults.py",
     "tests/crash/test_membership_sequences.py",
+    "tests/e2e/test_backup_contention.py",
+    "tests/e2e/test_backup_damage.py",
+    "tests/e2e/test_backup_reading.py",
+    "tests/e2e/test_backup_unapplied.py",
+    "tests/e2e/test_catalogue_damage.py",
     "tests/e2e/test_cluster_damage.py",
+    "tests/e2e/test_cluster_membership.py",
+    "tests/e2e/test_drive_loss.py",
+    "tests/e2e/test_minio_cluster.py",
+    "tests/e2e/test_notification_brokers.py",
+    "tests/e2e/test_replicated_workers.py",
+    "tests/e2e/test_store_key.py",
+    "tests/e2e/test_stores_of_before.py",
     "tests/e2e/test_workers.py",
+    "tests/unit/integrity/backup/test_cluster.py",
+    "tests/unit/jobs/test_rebalance_histories.py",
+    "tests/unit/jobs/test_sweep_histories.py",
+    "tests/unit/metadata/replicas/test_store.py",
 )
 
 

@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 
@@ -22,6 +23,7 @@ from tests import needs
 SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
 SYSTEM_TIER = "system and not extended"
 """The marker expression of `make test-system`."""
+Amount = TypeVar("Amount", int, float)
 
 
 def system_rows(rows: Iterable[str], *system: str) -> list[object]:
@@ -32,6 +34,11 @@ def system_rows(rows: Iterable[str], *system: str) -> list[object]:
 def extended(*values: object) -> object:
     """Return one set of test parameters that only `make test-extended` runs."""
     return pytest.param(*values, marks=[pytest.mark.system, pytest.mark.extended])
+
+
+def scaled(short: Amount, long: Amount) -> Amount:
+    """Return the size of a seeded search: `long` with `LONG_TESTS=1`, which the scheduled run sets."""
+    return long if os.environ.get("LONG_TESTS") else short
 
 
 @cache

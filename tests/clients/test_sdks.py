@@ -11,8 +11,9 @@ import pytest
 from objstore.testing.ports import free_port
 from tests.clients.test_mc_events import KEYS, minio_server
 from tests.needs import CLIENTS_CACHE, require
+from tests.tiers import extended
 
-pytestmark = pytest.mark.transports("http", "https")
+pytestmark = pytest.mark.transports(extended("http"), "https")
 
 HERE = Path(__file__).parent
 
@@ -49,6 +50,7 @@ def test_go(shell, bucket, nothing_left):
     assert nothing_left()
 
 
+@pytest.mark.transports("http", extended("https"))  # Only over HTTP does it sign each chunk.
 def test_java(shell, bucket, nothing_left):
     """The SDK for Java, version 2: its synchronous client, and its asynchronous one with parts and no native code."""
     folder = shell.built("java")

@@ -20,6 +20,7 @@ NAME = "console.test"
 """Leads to this machine in the browser, and is no secure context, as most servers at home and in labs are none."""
 FLAGS = (
     *("--disable-quic", "--disable-background-networking", "--disable-component-update"),
+    *("--disable-gpu", "--disable-software-rasterizer"),  # An emulated GPU only costs CPU time.
     f"--host-resolver-rules=MAP {NAME} 127.0.0.1",
 )
 

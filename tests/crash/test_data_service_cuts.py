@@ -234,7 +234,7 @@ def choose_moments(session, events, rng):
     ("sample", "steps"),
     [
         pytest.param("single", STEPS, id="fadf873-single"),
-        pytest.param(3, STEPS[:1], id="e2905ef-three-directories"),
+        pytest.param(3, STEPS[:1], id="e2905ef-three-directories", marks=pytest.mark.extended),
         pytest.param("multidrive", STEPS, id="fadf873-multidrive", marks=pytest.mark.extended),
         pytest.param(1, STEPS, id="e2905ef-single", marks=pytest.mark.extended),
     ],

@@ -17,8 +17,9 @@ from tests.kit.machines.membership_plans import CAUSES, ENDINGS, KINDS, plan_of
 from tests.kit.machines.membership_sequence import MembershipSequence
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.tiers import extended
 
-CI_SEEDS = (436, 867, 13355)
+SEEDS = (436, 867, 13355)
 FIRST = int(os.environ.get("OBJSTORE_SEED", "0"))
 COUNT = int(os.environ.get("OBJSTORE_SEQUENCES", "1" if "OBJSTORE_SEED" in os.environ else "0"))
 TUNED = {
@@ -33,14 +34,16 @@ TUNED = {
 
 
 def test_the_default_seeds_cover_every_kind_of_step():
-    plans = [*map(plan_of, CI_SEEDS)]
+    plans = [*map(plan_of, SEEDS)]
     words = {word for plan in plans for step in plan.steps for word in step}
     assert words == {*KINDS, *CAUSES, *ENDINGS}
     assert {plan.nodes for plan in plans} == {1, 3}
 
 
 @pytest.mark.system(long=True)
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + COUNT) or CI_SEEDS)
+@pytest.mark.parametrize(
+    "seed", range(FIRST, FIRST + COUNT) or [SEEDS[0], *map(extended, SEEDS[1:])]
+)
 def test_the_cluster_keeps_serving(etcd_versions, tmp_path, seed):
     plan = plan_of(seed)
     addresses = plan.nodes + len(plan.steps)

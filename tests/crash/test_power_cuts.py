@@ -27,7 +27,7 @@ from tests.kit.machines.store_look import Question, StoreLook, digest_of, probe_
 from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
-from tests.tiers import extended
+from tests.tiers import extended, scaled
 
 BUCKET = "power"
 IMAGES = int(os.environ.get("OBJSTORE_IMAGES", "0"))
@@ -35,6 +35,8 @@ IMAGES = int(os.environ.get("OBJSTORE_IMAGES", "0"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 SEED_IMAGES, ROUNDS = 1_000, 2
 """So many images follow from a seed, and so many times the store goes on with one of them."""
+MOMENT_STRIDE = scaled(2, 1)
+"""With 2, each round of a run without `IMAGES` tries a random half of its moments."""
 TELL_EVERY = 50
 NEVER = 1 << 60
 ROOM_BYTES = 65_536
@@ -334,7 +336,8 @@ def cut_power(base, session, disk, look):
             [number for number, event in enumerate(events) if begun < event.end <= acknowledged]
             for begun, acknowledged in session.spans
         ]
-        moments = sorted(map(rng.choice, [*lasting_points(events).values(), *during * 3]))
+        kinds = [*lasting_points(events).values(), *during * 3]
+        moments = sorted(map(rng.choice, rng.sample(kinds, len(kinds) // MOMENT_STRIDE)))
     last = rng.choice(moments)
     at = 0
     known = {}

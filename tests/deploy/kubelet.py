@@ -57,7 +57,8 @@ class Kubelet:
         self._domain = f"{api.namespace}.svc.cluster.local"
 
     def wait(self, condition: Callable[[], object]) -> None:
-        wait_until(lambda: self._synchronize() or condition(), every_s=0.5)
+        """Each poll starts Podman or curl for every pod, which takes CPU time from the pods."""
+        wait_until(lambda: self._synchronize() or condition(), every_s=1.5)
 
     def wait_until_ready(self, count: int, *, replacing=()) -> None:
         """Wait until there are `count` pods, all are ready, and none is one of `replacing`."""

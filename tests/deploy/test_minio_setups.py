@@ -30,7 +30,7 @@ from tests.tiers import extended
 pytestmark = pytest.mark.system
 
 FAILING = "testcontainers-java"
-BY_DEFAULT = (extended("duckdb"), "langfuse", extended("milvus"), "minio-chart")
+BY_DEFAULT = (extended("duckdb"), extended("langfuse"), extended("milvus"), "minio-chart")
 IS_FULL = os.environ.get("OBJSTORE_SETUPS") == "all"
 FUNCTIONS = """
     connect() { until mc alias set s3 $URL $ROOT $SECRET; do sleep 1; done; }

@@ -26,6 +26,7 @@ from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.testing import S3Server
 from tests.kit.machines import corruptions
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -194,7 +195,7 @@ def test_damage_of_unknown_extent_stops_the_removal_of_backups(store, tmp_path, 
     assert not check_store([store]).is_whole
 
 
-@pytest.mark.parametrize("damage", ["bit", "page", "header", "file"])
+@pytest.mark.parametrize("damage", ["bit", extended("page"), "header", extended("file")])
 def test_one_damaged_replica_is_a_warning(tmp_path, damage):
     """The other replicas restore everything, but the backup does not displace the last flawless one."""
     directories, to = make_store([tmp_path / name for name in "abc"]), tmp_path / "backups"

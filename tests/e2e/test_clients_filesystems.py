@@ -9,7 +9,9 @@ import uuid
 
 import pytest
 
-pytestmark = [pytest.mark.system, pytest.mark.transports("http", "https")]
+from tests.tiers import extended
+
+pytestmark = [pytest.mark.system, pytest.mark.transports(extended("http"), "https")]
 
 
 @pytest.mark.parametrize("name", ["s3fs", "pyarrow"])

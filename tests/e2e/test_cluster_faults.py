@@ -210,7 +210,7 @@ SELECTED = os.environ.get("OBJSTORE_FAULTS", "")
 RUNS = (
     [SELECTED or ",".join(fault.__name__ for fault in ALL_FAULTS)]
     if SELECTED or SECONDS or DRIVES > 1
-    else ["full,cut_off,stopped", extended("broken,mistaken,parted")]
+    else ["cut_off,stopped", extended("full,cut_off,stopped"), extended("broken,mistaken,parted")]
 )
 
 

@@ -101,7 +101,10 @@ def put_parts(client, key, parts, **named) -> None:
 
 @pytest.mark.parametrize(
     ("count", "environment", "named"),
-    [(3, {"OBJSTORE_DEFAULT_STORAGE_CLASS": REDUCED}, {}), (6, {}, {"StorageClass": REDUCED})],
+    [
+        (3, {"OBJSTORE_DEFAULT_STORAGE_CLASS": REDUCED}, {}),
+        pytest.param(6, {}, {"StorageClass": REDUCED}, marks=pytest.mark.extended),
+    ],
     ids=["three, by default", "six, by name"],
 )
 def test_reduced_objects_survive_each_directory_in_turn(

@@ -86,7 +86,7 @@ class FullStore(MixedCluster):
         wait_until(lambda: self.put("large", bytes(MIB)) and not self.notice(), self.log_tails)
 
 
-@pytest.mark.parametrize("drives_count", [1, 4])
+@pytest.mark.parametrize("drives_count", [1, pytest.param(4, marks=pytest.mark.extended)])
 def test_server_restarts_without_free_space_or_inodes(tmp_path, drives_count):
     require("drives")
     with (

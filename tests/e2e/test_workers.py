@@ -375,7 +375,7 @@ def progress(threads):
     return sum(len(thread.written) for thread in threads)
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", [1, extended(3)])
 def test_a_killed_worker_costs_its_connections_only(tmp_path, count):
     """Clients that retry see nothing; a new worker takes the place; acknowledged writes are there."""
     arguments = ["--workers", "3"]
@@ -396,9 +396,9 @@ def test_a_killed_worker_costs_its_connections_only(tmp_path, count):
         assert server.stop() == 0
 
 
-def test_counters_do_not_go_back_when_a_worker_ends():
+def test_counters_do_not_go_back_when_a_worker_ends(tmp_path):
     """A counter that falls looks like a restart of the node, and rates computed from it jump."""
-    with S3Server(buckets=["load"], arguments=["--workers", "2"]) as server:
+    with S3Server([tmp_path], buckets=["load"], arguments=["--workers", "2"]) as server:
         client = client_of_new_connections(server)
         for _ in range(40):
             client.head_bucket(Bucket="load")
@@ -425,8 +425,8 @@ def test_the_default_starts_a_process_for_each_cpu(tmp_path):
         assert server.stop() == 0
 
 
-def test_the_server_serves_while_a_worker_is_stopped_or_dead():
-    with S3Server(arguments=["--workers", "2"]) as server:
+def test_the_server_serves_while_a_worker_is_stopped_or_dead(tmp_path):
+    with S3Server([tmp_path], arguments=["--workers", "2"]) as server:
         (worker,) = workers_of(server)
         os.kill(worker, signal.SIGSTOP)
         wait_until(lambda: state_of(worker) == "T", "not stopped")
@@ -437,9 +437,9 @@ def test_the_server_serves_while_a_worker_is_stopped_or_dead():
         wait_until(lambda: len(answering_processes(server)) == 2, "not replaced")
 
 
-def test_a_worker_that_misses_a_revocation_is_replaced():
+def test_a_worker_that_misses_a_revocation_is_replaced(tmp_path):
     """It would accept the deleted key when it resumes."""
-    with S3Server(arguments=["--workers", "2"]) as server:
+    with S3Server([tmp_path], arguments=["--workers", "2"]) as server:
         with closing(boto3.client("iam", **server.client_arguments())) as iam:
             iam.create_user(UserName="leaver")
             key = iam.create_access_key(UserName="leaver")["AccessKey"]["AccessKeyId"]
@@ -465,7 +465,7 @@ def is_running(pid):
     return state_of(pid) != "Z"
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", [1, extended(3)])
 def test_workers_end_with_their_owner(tmp_path, count):
     """A worker without an owner could only fail requests, on a port that the next start needs."""
     arguments = ["--workers", "3"]
@@ -481,9 +481,9 @@ def test_workers_end_with_their_owner(tmp_path, count):
         assert got == b"kept"
 
 
-def test_a_termination_lets_all_processes_finish():
+def test_a_termination_lets_all_processes_finish(tmp_path):
     """Requests in flight are answered, by whichever process; then everything ends with code 0."""
-    with S3Server(buckets=["load"], arguments=["--workers", "3"]) as server:
+    with S3Server([tmp_path], buckets=["load"], arguments=["--workers", "3"]) as server:
         workers = workers_of(server)
         feeders = [SlowPut(server, f"slow-{index}") for index in range(12)]
         for feeder in feeders:
@@ -537,7 +537,7 @@ class SlowPut:
         connection.close()
 
 
-@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("count", [extended(2), 3])
 def test_damage_that_a_worker_reads_is_repaired(tmp_path, pattern, count):
     """Only the owner repairs; a worker that kept its finding to itself would leave the copy bad until the next scrub."""
     directories = places(tmp_path, count)

@@ -14,6 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.tiers import scaled
+
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
@@ -24,10 +26,12 @@ PARSERS = (
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
-SEARCH_S = 0.5
+SEARCH_S = scaled(0.2, 2.0)
 PUMPED_BYTES = 256 * 1024
 PUMPED_SECONDS_MAX = 5.0
 """Of processor time. Work that grows with the square of the length would be 64 billion steps."""
+CUT_STRIDE = scaled(2, 1)
+"""With 2, each fill is inserted at every second position, and consecutive fills alternate."""
 CORPUS_BYTES_MAX = 200 * 1024
 
 
@@ -86,9 +90,10 @@ def test_length_costs_no_more_than_its_share(functions, name):
         b"-",
     )
     longest = max((path.read_bytes() for path in inputs(name)), key=len)
-    for fill in fills:
+    cuts = (0, len(longest) // 3, 2 * len(longest) // 3, len(longest))
+    for number, fill in enumerate(fills):
         run = fill * (PUMPED_BYTES // len(fill))
-        for cut in (0, len(longest) // 3, 2 * len(longest) // 3, len(longest)):
+        for cut in cuts[number % CUT_STRIDE :: CUT_STRIDE]:
             started = time.process_time()
             functions[name](longest[:cut] + run + longest[cut:])
             assert time.process_time() - started < PUMPED_SECONDS_MAX, (fill, cut)

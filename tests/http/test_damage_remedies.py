@@ -161,7 +161,7 @@ def test_damaged_records_can_be_removed_and_leave_nothing_behind(make_store, cou
         (enable_versioning, 1),
         (enable_window, 1),
         pytest.param(enable_versioning, 3, marks=pytest.mark.system),
-        pytest.param(enable_window, 3, marks=pytest.mark.system),
+        pytest.param(enable_window, 3, marks=[pytest.mark.system, pytest.mark.extended]),
     ],
 )
 def test_damage_that_the_bucket_keeps_stops_alarming_when_it_is_dealt_with(

@@ -26,7 +26,7 @@ from tests.model.rules.restore import Restore
 from tests.model.rules.snapshots import Snapshots
 from tests.model.rules.warehouses import Warehouses
 from tests.model.store import INLINE_BYTES, SHAPES
-from tests.tiers import extended
+from tests.tiers import extended, scaled
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
@@ -76,8 +76,8 @@ def run(campaign, subjects, sequences):
 
 @ONE_DIRECTORY_IN_CI
 def test_requests(campaign, shape):
-    run(campaign, REQUESTS, {"one": 100, "four": 16, "cluster": 4, "coded": 4}[shape])
-    if campaign.sequences >= 100:  # A rule that is never chosen would find nothing.
+    run(campaign, REQUESTS, {"one": scaled(50, 100), "four": 16, "cluster": 4, "coded": 4}[shape])
+    if campaign.sequences >= 50:  # A rule that is never chosen would find nothing.
         assert campaign.unused_rules(chosen(REQUESTS)) == set()
 
 
@@ -118,7 +118,11 @@ def heal_shared_data(campaign):
 
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
-    run(campaign, OPERATIONS + REQUESTS, {"one": 10, "four": 4, "cluster": 2, "coded": 2}[shape])
+    run(
+        campaign,
+        OPERATIONS + REQUESTS,
+        {"one": scaled(3, 10), "four": scaled(2, 4), "cluster": 2, "coded": 2}[shape],
+    )
     heal_shared_data(campaign)
 
 

@@ -1,7 +1,7 @@
 """Random schedules of a whole partition, all checkers on. A failure names its seed and the command that replays it.
 
-There are as many as the rarest mutant needs to be found (`mutant_seeds.txt`). `OBJSTORE_SIM_SCHEDULES` sets how many; a night
-takes millions, from `OBJSTORE_SIM_SEED` on.
+The long run has as many as the rarest mutant needs to be found (`mutant_seeds.txt`). `OBJSTORE_SIM_SCHEDULES` sets how many;
+a night takes millions, from `OBJSTORE_SIM_SEED` on.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.kit.log_simulation.campaign import Figures, run_schedule, run_schedules
+from tests.tiers import scaled
 
-SCHEDULES = int(os.environ.get("OBJSTORE_SIM_SCHEDULES", "4000"))
+SCHEDULES = int(os.environ.get("OBJSTORE_SIM_SCHEDULES", scaled(1000, 4000)))
 FIRST_SEED = int(os.environ.get("OBJSTORE_SIM_SEED", "0"))
 BLOCKS = 4
 

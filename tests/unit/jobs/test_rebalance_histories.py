@@ -27,11 +27,12 @@ from objstore.replication import store
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways, located, shard_ids
 from objstore.s3.storage_class import REDUCED
+from tests.tiers import scaled
 from tests.unit.service.conftest import PowerCut, Powered
 
 pytestmark = pytest.mark.system
 
-SEEDS = int(os.environ.get("OBJSTORE_MOVES", "20"))
+SEEDS = int(os.environ.get("OBJSTORE_MOVES", scaled(8, 40)))
 NODES = 6
 STEPS = 12
 COPIES = Scheme(1, 2)

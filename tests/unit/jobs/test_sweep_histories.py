@@ -25,6 +25,7 @@ from objstore.s3.inputs import (
     NewObject,
     UploadPartInput,
 )
+from tests.tiers import scaled
 
 pytestmark = pytest.mark.system
 
@@ -203,7 +204,9 @@ class History:
 
 
 @settings(
-    max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    max_examples=scaled(12, 50),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(steps=st.lists(STEPS, max_size=20))
 def test_histories_end_clean(run_anew, power_cut, steps):

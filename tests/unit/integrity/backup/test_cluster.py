@@ -229,7 +229,7 @@ def test_a_backup_whose_cuts_all_expire_is_made_and_says_so(scene, monkeypatch):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("count", [2, 4])
+@pytest.mark.parametrize("count", [pytest.param(2, marks=pytest.mark.extended), 4])
 def test_a_backup_is_restored_onto_several_drives_and_regains_redundancy(scene, tmp_path, count):
     bodies = {str(number): LARGE[number:200_000] for number in range(60)}
     for key, body in bodies.items():
