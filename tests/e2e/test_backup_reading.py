@@ -83,7 +83,9 @@ def test_the_rotation_finds_all_damage_once_the_shares_add_up(tmp_path, monkeypa
     assert (restored.damaged, restored.unreadable) == ([], [])
 
 
-@pytest.mark.parametrize(("names", "is_cluster"), [("abcd", False), ("ab", True)])
+@pytest.mark.parametrize(
+    ("names", "is_cluster"), [pytest.param("abcd", False, marks=pytest.mark.extended), ("ab", True)]
+)
 def test_a_file_of_the_wrong_size_is_replaced_before_its_turn(
     tmp_path, monkeypatch, names, is_cluster
 ):

@@ -36,7 +36,10 @@ def have_applied_the_same(directories):
     return all(applied == found[0] for applied in found)
 
 
-@pytest.mark.parametrize(("count", "is_cluster"), [(1, False), (3, False), (2, True)])
+@pytest.mark.parametrize(
+    ("count", "is_cluster"),
+    [pytest.param(1, False, marks=pytest.mark.extended), (3, False), (2, True)],
+)
 def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, count, is_cluster):
     directories, to = [tmp_path / str(number) for number in range(count)], tmp_path / "backups"
     rng = random.Random(count)

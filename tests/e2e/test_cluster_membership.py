@@ -100,6 +100,7 @@ def test_nodes_are_added_removed_and_replaced(cluster, pattern):
     cluster.client(1, config=CONFIG).create_bucket(Bucket="needs-etcd")
 
 
+@pytest.mark.extended
 def test_one_node_grows_to_three_and_changes_its_address(cluster, pattern):
     cluster.join(0, cluster.peer_address(0))
     write(cluster, 0, pattern)

@@ -351,7 +351,12 @@ def test_any_directory_may_be(drives, fault):
 
 @pytest.mark.parametrize(
     ("fault", "role"),
-    [("wiped", "leader"), ("full", "follower"), ("read-only", "follower"), ("hanging", "leader")],
+    [
+        ("wiped", "leader"),
+        ("full", "follower"),
+        pytest.param("read-only", "follower", marks=pytest.mark.extended),
+        ("hanging", "leader"),
+    ],
 )
 @pytest.mark.usefixtures("quick_layout")
 def test_any_of_three_directories_may_be(three_drives, fault, role):

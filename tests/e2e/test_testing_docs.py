@@ -77,7 +77,6 @@ def test_the_example_works(name, tmp_path, closed_address):
     nothing_found = {
         "AWS_ENDPOINT_URL": f"http://{closed_address}",
         "AWS_EC2_METADATA_DISABLED": "true",
-        "PYTHONDONTWRITEBYTECODE": "1",
     }
     kept = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "PYTEST_"))}
     done = subprocess.run(

@@ -195,7 +195,9 @@ def test_every_admin_command_is_classified() -> None:
         assert "dry_run" not in options or any("--dry-run" in line for line in lines), name
 
 
-@pytest.mark.parametrize("count", [1, pytest.param(4, marks=pytest.mark.system)])
+@pytest.mark.parametrize(
+    "count", [1, pytest.param(4, marks=[pytest.mark.system, pytest.mark.extended])]
+)
 def test_reading_commands_change_nothing(
     offline, tmp_path, closed_address, monkeypatch, count
 ) -> None:
