@@ -237,5 +237,5 @@ def test_every_replica_event_and_report_has_a_handler(tmp_path):
     assert all(hasattr(ReplicaHost, name) for name in ReplicaHost._reports.values())
     with closing(open_catalog_writer(tmp_path / "catalog.sqlite")) as connection:
         handlers = ReplicaMachine(connection, "replica", None)._handlers
-    # The store handles `SnapshotRoundSent` itself.
-    assert {*handlers, events.SnapshotRoundSent} == set(get_args(events.Event))
+    # The store handles `ImageRoundSent` itself.
+    assert {*handlers, events.ImageRoundSent} == set(get_args(events.Event))
