@@ -86,8 +86,8 @@ Examples:
 """
 _RESTORE_HELP: Final = """Restore a store from a backup.
 
-Pass as many empty directories as the store had. The command verifies the catalog and all object data. Afterwards, start the
-server with these directories.
+BACKUP is one of the dated folders that `backup` creates. Pass as many new or empty directories as the store had. The command
+verifies the catalog and all object data. Afterwards, start the server with these directories.
 
 The backup of a cluster is spread over as many directories as you pass, one for each drive. It becomes a standalone store with a
 new ID, which can then be the first node of a new cluster.
@@ -96,7 +96,7 @@ Exit code: 0 success; 1 the store was restored with the problems listed in the o
 
 \b
 Examples:
-  objstore-node restore /backup/2027-01-05T02-00-00Z --to ./data
+  objstore-node restore /mnt/backup/2027-01-05T02-00-00Z --to ./data
   objstore-node restore /backup/2027-01-05T02-00-00Z --to /mnt/a --to /mnt/b
 """
 

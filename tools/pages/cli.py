@@ -26,8 +26,8 @@ This page describes every `objstore-node` command; `objstore-node COMMAND --help
 - **Output.** Every command except `serve` has `--json`. It prints one document, or one line for each item of a stream. Progress,
   notes and errors go to standard error. Invalid arguments give exit code 2.
 - **Quantities.** Durations and sizes are written as in the [settings](settings.md), such as `1h30m` and `10GiB`.
-- **Confirmation.** A command with `--yes` can do something irreversible, and asks first on a terminal. If you decline, it exits with 2. It never
-  asks without a terminal, or in a script that you start from one.
+- **Confirmation.** A command with `--yes` can do something irreversible, and asks first on a terminal. If you decline,
+  it exits with 2. It never asks without a terminal, or in a script that you start from one.
 - **Connection.** Admin commands use the running server, or open the data directories if it is stopped. See
   [credentials](administration.md). The `cluster` commands connect to a node's peer port.
 """
