@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.output import echo_response
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["clock"]
 
@@ -33,7 +28,7 @@ __all__ = ["clock"]
     help="Trust the system clock of every node. Retention periods and lifecycle rules follow it at once.",
 )
 @yes_option
-async def clock(client: AdminClient, *, accepts: bool, is_json: bool) -> int:
+async def clock(client: api.Client, *, accepts: bool, is_json: bool) -> int:
     if not accepts or will_ask():
         status = await api.get(client, api.ClockStatus, "clock")
         if accepts:

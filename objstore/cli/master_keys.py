@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 import click
@@ -13,9 +14,6 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_response
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["master_key", "master_keys"]
 
@@ -45,7 +43,7 @@ def master_key() -> None:
 @admin_command(
     master_key, "list", "List the master keys.", "  objstore-node master-key list", reads=True
 )
-async def list_keys(client: AdminClient, *, is_json: bool) -> None:
+async def list_keys(client: api.Client, *, is_json: bool) -> None:
     state = await _state(client)
     echo_response({"keys": api.raw(state)["keys"]}, _key_lines(state.keys), is_json=is_json)
 
@@ -57,7 +55,7 @@ async def list_keys(client: AdminClient, *, is_json: bool) -> None:
     "  objstore-node master-key add invoices",
 )
 @click.argument("name")
-async def create(client: AdminClient, name: str, *, is_json: bool) -> None:
+async def create(client: api.Client, name: str, *, is_json: bool) -> None:
     key = await api.post(client, api.MasterKey, "master-keys", name=name)
     echo_response(key, [key.arn], is_json=is_json)
 
@@ -70,7 +68,7 @@ async def create(client: AdminClient, name: str, *, is_json: bool) -> None:
     "  objstore-node master-key rotate\n  objstore-node master-key rotate invoices",
 )
 @click.argument("name", required=False)
-async def rotate(client: AdminClient, name: str | None, *, is_json: bool) -> int:
+async def rotate(client: api.Client, name: str | None, *, is_json: bool) -> int:
     if name is None:
         name = (await _state(client)).default_key
     key = await api.post(client, api.MasterKey, f"master-keys/{quote(name, safe='')}/rotate")
@@ -84,7 +82,7 @@ async def rotate(client: AdminClient, name: str | None, *, is_json: bool) -> int
     "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
     "  objstore-node master-key rewrap",
 )
-async def rewrap(client: AdminClient, *, is_json: bool) -> int:
+async def rewrap(client: api.Client, *, is_json: bool) -> int:
     await client.api("POST", "master-keys/rewrap", {})
     code = await _follow_rewrap(client, is_json=is_json)
     echo_response({"ok": code == 0}, (), is_json=is_json)
@@ -99,7 +97,7 @@ async def rewrap(client: AdminClient, *, is_json: bool) -> int:
     "  objstore-node master-key protect",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation. A script must pass this.")
-async def protect(client: AdminClient, *, yes: bool, is_json: bool) -> int:
+async def protect(client: api.Client, *, yes: bool, is_json: bool) -> int:
     if not yes:  # Unlike `confirm`, this stops a script too, as it always has.
         need = "Afterwards, every node and every restore needs this secret key or Vault."
         question = f"{need} If it is lost, so are the encrypted objects. Continue?"
@@ -117,7 +115,7 @@ async def protect(client: AdminClient, *, yes: bool, is_json: bool) -> int:
     reads=True,
 )
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
-async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
+async def status(client: api.Client, *, waits: bool, is_json: bool) -> int:
     state = await _state(client)
     if waits and state.rewrap.is_running:
         client.require_server("rewrap job", "master-key rewrap")
@@ -127,11 +125,11 @@ async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
     return int(bool(problems))
 
 
-async def _state(client: AdminClient) -> api.MasterKeys:
+async def _state(client: api.Client) -> api.MasterKeys:
     return await api.get(client, api.MasterKeys, "master-keys")
 
 
-async def _follow_rewrap(client: AdminClient, *, is_json: bool) -> int:
+async def _follow_rewrap(client: api.Client, *, is_json: bool) -> int:
     """A server runs the job in the background. On a stopped store, this command runs it to its end."""
     if not client.has_store_open:
         echo(_STARTED, err=is_json)
@@ -152,9 +150,7 @@ async def _follow_rewrap(client: AdminClient, *, is_json: bool) -> int:
     return 1
 
 
-async def _wait(client: AdminClient, state: api.MasterKeys) -> api.MasterKeys:
-    import asyncio  # noqa: PLC0415 - `--help` does not need it
-
+async def _wait(client: api.Client, state: api.MasterKeys) -> api.MasterKeys:
     while state.rewrap.is_running and not (state.vault and state.vault.error):
         await asyncio.sleep(_POLL_S)
         state = await _state(client)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -13,9 +13,6 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["scrub"]
 
@@ -49,7 +46,7 @@ def scrub() -> None:
     reads=True,
 )
 @_with_wait
-async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
+async def status(client: api.Client, *, wait: bool, is_json: bool) -> int:
     await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
     found = await api.get(client, api.ScrubStatus, "scrub")
     if wait and found.state == "running":
@@ -68,7 +65,7 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 )
 @click.argument("bucket", default="")
 @_with_wait
-async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
+async def start(client: api.Client, bucket: str, *, wait: bool, is_json: bool) -> int:
     found = await api.post(client, api.ScrubStatus, "scrub", action="start", bucket=bucket)
     if wait:
         await client.run_job("scrubber")
@@ -85,7 +82,7 @@ async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) 
 
 def _add_command(action: str, summary: str) -> None:
     @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
-    async def command(client: AdminClient, *, is_json: bool) -> None:
+    async def command(client: api.Client, *, is_json: bool) -> None:
         found = await api.post(client, api.ScrubStatus, "scrub", action=action)
         echo_response(found, _status_lines(found), is_json=is_json)
 
@@ -103,7 +100,7 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
     "  objstore-node scrub list",
     reads=True,
 )
-async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
+async def list_unrecoverable(client: api.Client, *, is_json: bool) -> int:
     objects: list[tuple[api.UnrecoverableObject, dict[str, Any]]] = []
     after: str | None = ""
     is_searching = False
@@ -136,7 +133,7 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
     "--version-id", default="", help="Dismiss only this version, as `scrub list` shows it."
 )
 @yes_option
-async def dismiss(client: AdminClient, /, *, is_json: bool, **named: str) -> None:
+async def dismiss(client: api.Client, /, *, is_json: bool, **named: str) -> None:
     version = f"version {named['version_id']}" if named["version_id"] else "noncurrent versions"
     confirm(
         f"The damaged {version} of {named['bucket']}/{named['key']} will stay unreadable, and raise no alarm."
@@ -146,7 +143,7 @@ async def dismiss(client: AdminClient, /, *, is_json: bool, **named: str) -> Non
     echo_response(found, [f"Dismissed; {left} left."], is_json=is_json)
 
 
-async def _wait(client: AdminClient, found: api.ScrubStatus) -> api.ScrubStatus:
+async def _wait(client: api.Client, found: api.ScrubStatus) -> api.ScrubStatus:
     """Print the progress to stderr until the pass has ended or is paused, and return the final status."""
     number, shown = found.current and found.current.number, ""
     while found.state == "running" and found.current and found.current.number == number:

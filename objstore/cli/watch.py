@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
+from http.client import HTTPException
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -15,9 +17,6 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_json, echo_row, format_size
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["watch"]
 
@@ -34,7 +33,7 @@ _TRANSIENT_CODES: Final = frozenset(
     "watch",
     "Print the changes of a bucket as they happen.\n\n"
     "With --token-file, the next run continues where this one stopped. If changes are no longer available, the command reports "
-    "a gap and continues at the present. It retries while the server is unreachable.\n\n"
+    "a gap and continues at the present. It retries while the server is unreachable. --json prints one JSON object per line.\n\n"
     "Exit code with --once: 0 done; 1 error; 3 there was a gap.",
     "  objstore-node watch photos\n  objstore-node watch photos --prefix 2026/ --json --token-file photos.token",
     reads=True,
@@ -53,7 +52,7 @@ _TRANSIENT_CODES: Final = frozenset(
 )
 @click.option("--once", is_flag=True, help="Exit after the changes that have already happened.")
 async def watch(
-    client: AdminClient,
+    client: api.Client,
     /,
     *,
     bucket: str,
@@ -85,11 +84,8 @@ async def watch(
 
 
 async def _poll(
-    client: AdminClient, path: str, query: dict[str, str], *, retries: bool
+    client: api.Client, path: str, query: dict[str, str], *, retries: bool
 ) -> api.Changes:
-    import asyncio  # noqa: PLC0415 - keeps `--help` fast
-    from http.client import HTTPException  # noqa: PLC0415
-
     reported = ""
     while True:
         try:

@@ -1,6 +1,6 @@
 """Typed calls of the admin API. A response is decoded into the server's own struct, so mypy checks each field that is used.
 
-The structs of `response_types` are attributes of this module. They load on first use, which keeps `--help` fast.
+The names of `response_types` are attributes of this module. They load on first use, which keeps `--help` fast.
 """
 
 from __future__ import annotations

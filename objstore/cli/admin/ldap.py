@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.output import echo, echo_response
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["ldap"]
 
@@ -42,7 +39,7 @@ def ldap() -> None:
     reads=True,
 )
 @click.argument("user", default="", metavar="[USER]")
-async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
+async def check(client: api.Client, user: str, *, is_json: bool) -> int:
     response = await api.post(client, api.LdapTestResult, "ldap/test", user=user)
     echo_response(response, (), is_json=is_json)
     for step in () if is_json else response.steps:
@@ -65,7 +62,7 @@ async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
 @_USER
 @_GROUP
 async def attach(
-    client: AdminClient, /, policies: Sequence[str], *, is_json: bool, **who: str
+    client: api.Client, /, policies: Sequence[str], *, is_json: bool, **who: str
 ) -> None:
     change = await api.post(client, api.LdapPolicyChanged, "ldap/policies", **who, attach=policies)
     added = ", ".join(change.attached)
@@ -83,7 +80,7 @@ async def attach(
 @_USER
 @_GROUP
 async def detach(
-    client: AdminClient, /, policies: Sequence[str], *, is_json: bool, **who: str
+    client: api.Client, /, policies: Sequence[str], *, is_json: bool, **who: str
 ) -> int:
     change = await api.post(client, api.LdapPolicyChanged, "ldap/policies", **who, detach=policies)
     line = f"Detached {', '.join(change.detached)} from {change.dn}."
@@ -100,7 +97,7 @@ async def detach(
     "  objstore-node ldap list",
     reads=True,
 )
-async def list_policies(client: AdminClient, *, is_json: bool) -> None:
+async def list_policies(client: api.Client, *, is_json: bool) -> None:
     found = await api.get(client, api.LdapPolicyList, "ldap/policies")
     lines = [f"{one.kind:<6}{one.dn}: {', '.join(one.policies)}" for one in found.attachments]
     echo_response(found, lines, is_json=is_json)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 import click
 
@@ -14,9 +14,6 @@ from objstore.cli.errors import RequestError
 from objstore.cli.options import hidden_flag
 from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["lifecycle"]
 
@@ -73,7 +70,7 @@ def lifecycle() -> None:
     help="Number of keys to show for each rule and action.",
 )
 async def preview(
-    client: AdminClient, /, *, file: BinaryIO | None, is_json: bool, **request: Any
+    client: api.Client, /, *, file: BinaryIO | None, is_json: bool, **request: Any
 ) -> None:
     if file is not None:
         request |= _read(file)
@@ -97,7 +94,7 @@ def _read(file: BinaryIO) -> dict[str, Any]:
         raise RequestError("InvalidRuleFile", f"{name}: {error}") from error
 
 
-async def _scan(client: AdminClient, request: dict[str, Any]) -> dict[str, Any]:
+async def _scan(client: api.Client, request: dict[str, Any]) -> dict[str, Any]:
     """Fetch all pages and add them up. Progress goes to standard error: on one line in a terminal, otherwise now and then."""
     totals: dict[tuple[str, str, str], dict[str, Any]] = {}
     scanned, pages = 0, 0

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -15,14 +16,12 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
+from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, duration, option_group
 from objstore.cli.output import echo_response, format_size
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["change_lines", "pitr", "restore_options", "run_restore"]
 
@@ -33,6 +32,13 @@ _HINTS: Final = {
     "--allow-incomplete. To destroy it, add --allow-data-loss.",
     "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
 }
+_NEXT_STEPS: Final = {
+    "incomplete restore": " To do that, add --allow-incomplete.",
+    "reaches back": " Use that time or a later one for --at.",
+    "no restore window": " Look for a snapshot (`snapshot list`) or a backup. `pitr window` protects against later deletions.",
+    "snapshot does not exist": " `snapshot list` shows the names.",
+}
+"""By a phrase of the server's error, which names no flag or command."""
 _FLAGS: Final = {
     "--dry-run": "Make every check and report the changes, without making them.",
     "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
@@ -51,8 +57,8 @@ restore_options: Final = option_group(
 
 
 def _time(text: str) -> str:
-    """Turn `10m ago` into a time, by this machine's clock. The server reads any other text."""
-    if not text.endswith("ago"):
+    """Turn `10m`, `10m ago` or `10 minutes ago` into a time, by this machine's clock. The server reads any other text."""
+    if not re.fullmatch(r"\d.*[a-y]", text):
         return text
     age_s = parse_duration(re.sub(r"ago$|(?<=[smhdw])(econd|inute|our|ay|eek)s?", "", text))
     return datetime.fromtimestamp(max(0, SystemClock().now() / 1000 - age_s), UTC).isoformat()
@@ -60,9 +66,10 @@ def _time(text: str) -> str:
 
 @click.group(short_help="Undo deletions and overwrites: restore to a point in time.")
 def pitr() -> None:
-    """Point-in-time restore: undo deletions and overwrites by returning a bucket, a prefix or a key to an earlier time.
+    """Point-in-time restore: undo deletions and overwrites by returning a bucket or a prefix to an earlier time.
 
-    The bucket must have had versioning or a restore window at that time. Otherwise, see `snapshot restore` and `restore`.
+    The bucket must have had versioning or a restore window at that time. Otherwise you need a snapshot (`snapshot
+    restore`) or a backup (`objstore-node restore`).
 
     \b
     Examples:
@@ -75,8 +82,8 @@ def pitr() -> None:
     pitr,
     "restore",
     "Restore a bucket or prefix to a point in time.\n\n"
-    "Choose a time at which the objects existed. Keys that were created later are deleted, so try --dry-run first, or name one "
-    "key with --prefix. The bucket needs versioning or a restore window (`pitr window`).\n\n"
+    "Choose a time between the upload and the deletion. Keys that were created later are deleted, so try --dry-run first, or "
+    "pass the key as --prefix. The bucket needs versioning or a restore window (`pitr window`).\n\n"
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
@@ -96,25 +103,32 @@ def pitr() -> None:
     help="Use the remaining versions if the restore window does not cover the time.",
 )
 @restore_options
-async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> int:
+async def restore(client: api.Client, /, *, is_json: bool, **options: Any) -> int:
     return await run_restore(client, is_json=is_json, **options)
 
 
 async def run_restore(
-    client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any
+    client: api.Client, /, *, no_wait: bool, is_json: bool, **request: Any
 ) -> int:
     """Start a restore, wait for it and report it. Return the exit code."""
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
     if request["allow_data_loss"] and not request["dry_run"]:
         scope = f"{request['bucket']}/{request['prefix']}"
-        confirm(
-            f"What this restore overwrites or deletes in {scope} may be lost for good. --dry-run lists the keys."
-        )
-    run: api.Restore = await api.post(client, api.AnyRestore, "restores", **request)
+        confirm(f"What this restore overwrites or deletes in {scope} may be lost for good.")
+    try:
+        run: api.Restore = await api.post(client, api.AnyRestore, "restores", **request)
+    except RequestError as error:
+        hint = next((hint for cause, hint in _NEXT_STEPS.items() if cause in str(error)), "")
+        raise RequestError(error.code, f"{error}{hint}") from error
     if not no_wait:
         click.echo(f"Started restore {run.id}", err=True)
         run = await _wait(client, run)
     echo_response(run, _report(run), is_json=is_json)
+    if run.state == "done" and not (run.restored or run.failed or run.snapshot):
+        click.echo(
+            "To get a deleted object back, choose a time between its upload and its deletion.",
+            err=True,
+        )
     return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
 
 
@@ -127,13 +141,14 @@ async def run_restore(
 )
 @click.argument("bucket")
 @click.argument("name", metavar="[ID]", required=False)
-async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
+async def status(client: api.Client, bucket: str, name: str | None, *, is_json: bool) -> None:
     if name:
         run = await api.get(client, api.AnyRestore, _path(name), bucket=bucket)
         echo_response(run, _report(run), is_json=is_json)
         return
-    found = await api.get(client, api.AnyRestores, "restores", bucket=bucket)
-    lines = [f"{one.id}  {_title(one)}: {_counts(one)}" for one in found.restores]
+    found = await client.api("GET", "restores", query={"bucket": bucket})
+    runs = (api.decode(api.AnyRestore, one) for one in found["restores"])
+    lines = [f"{one.id}  {_title(one)}: {_counts(one)}" for one in runs]
     echo_response(found, lines or ["The bucket has no restores."], is_json=is_json)
 
 
@@ -145,7 +160,7 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
-async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+async def cancel(client: api.Client, bucket: str, name: str, *, is_json: bool) -> None:
     response = await client.api("DELETE", _path(name), query={"bucket": bucket})
     run = await _wait(client, api.decode(api.AnyRestore, response))
     echo_response(run, _report(run), is_json=is_json)
@@ -172,15 +187,13 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
 @click.argument("bucket")
 @click.argument("seconds", metavar="[DURATION]", required=False, callback=_seconds)
 @yes_option
-async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_json: bool) -> None:
+async def window(client: api.Client, bucket: str, seconds: int | None, *, is_json: bool) -> None:
     if seconds is None or will_ask():
         found = await api.get(client, api.RestoreWindowStatus, "restore-window", bucket=bucket)
         if seconds is not None and seconds < found.seconds:
             age = f" more than {format_duration(seconds)} ago" if seconds else ""
             held = f"The window holds {counted(found.versions, 'version')} ({format_size(found.bytes)})."
-            confirm(
-                f"{held} What was overwritten or deleted in {bucket}{age} will be lost for good."
-            )
+            confirm(f"{held} What {bucket} overwrote or deleted{age} will be lost for good.")
     if seconds is not None:
         request = {"bucket": bucket, "seconds": seconds}
         found = await api.put(client, api.RestoreWindowStatus, "restore-window", **request)
@@ -191,10 +204,8 @@ def _path(name: str) -> str:
     return f"restores/{quote(name, safe='')}"
 
 
-async def _wait(client: AdminClient, run: api.Restore) -> api.Restore:
+async def _wait(client: api.Client, run: api.Restore) -> api.Restore:
     """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
-    import asyncio  # noqa: PLC0415 - `--help` does not need it
-
     await client.run_job("restore", run.id)
     clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
     while run.state == "running":

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -17,9 +18,6 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_response, echo_row, format_size
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["replication"]
 
@@ -69,7 +67,7 @@ def _path(bucket: str) -> str:
     reads=True,
 )
 @click.argument("bucket")
-async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
+async def status(client: api.Client, bucket: str, *, is_json: bool) -> int:
     report = await api.get(client, api.ReplicationReport, _path(bucket))
     destinations = report.destinations
     lines = [line for one in destinations for line in _status_lines(one)]
@@ -102,7 +100,7 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
 )
 @click.argument("bucket")
 @_destination_option
-async def resync(client: AdminClient, bucket: str, destination: str, *, is_json: bool) -> None:
+async def resync(client: api.Client, bucket: str, destination: str, *, is_json: bool) -> None:
     await client.api("POST", f"{_path(bucket)}/resync", {"destination": destination})
     line = f"Requested a resync. `objstore-node replication status {bucket}` shows its progress."
     echo_response({"ok": True}, [line], is_json=is_json)
@@ -112,7 +110,7 @@ async def resync(client: AdminClient, bucket: str, destination: str, *, is_json:
     replication,
     "verify",
     "Compare a bucket with its replicas, and list each difference.\n\n"
-    "It compares versions, delete markers, content, metadata, tags and locks, and changes nothing. "
+    "It compares versions, delete markers, content, metadata, tags and locks, and changes nothing. --json prints JSON lines. "
     "Exit code: 0 no difference; 1 differences or unverified versions; 2 the comparison did not finish.",
     "  objstore-node replication verify photos\n"
     "  objstore-node replication verify photos --prefix 2026/ --deep --json",
@@ -124,7 +122,7 @@ async def resync(client: AdminClient, bucket: str, destination: str, *, is_json:
 @click.option("--deep", is_flag=True, help="Read every body, even if the stored digests match.")
 @click.option("--current-only", is_flag=True, help="Ignore noncurrent versions.")
 async def verify(
-    client: AdminClient, /, *, bucket: str, destination: str, is_json: bool, **request: Any
+    client: api.Client, /, *, bucket: str, destination: str, is_json: bool, **request: Any
 ) -> int:
     try:
         found = (await _call(client, api.ReplicationReport, "GET", _path(bucket))).destinations
@@ -150,11 +148,9 @@ async def verify(
 
 
 async def _call(
-    client: AdminClient, kind: type[api.T], method: str, path: str, body: Any = None
+    client: api.Client, kind: type[api.T], method: str, path: str, body: Any = None
 ) -> api.T:
     """Call the admin API, and outlast a short outage of either side."""
-    import asyncio  # noqa: PLC0415 - `--help` does not need it
-
     for pause_s in (0, *_RETRY_PAUSES_S):
         await asyncio.sleep(pause_s)
         try:
@@ -182,7 +178,7 @@ class _Run:
         self._logged_s = time.monotonic()
         self.error = ""
 
-    async def compare(self, client: AdminClient, request: Mapping[str, Any]) -> None:
+    async def compare(self, client: api.Client, request: Mapping[str, Any]) -> None:
         document = {**request, "destination": self._destination, "after": ""}
         path = f"{_path(self._bucket)}/verify"
         while document["after"] is not None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -12,9 +13,6 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["report", "reports"]
 
@@ -39,7 +37,7 @@ def report() -> None:
     reads=True,
 )
 @click.argument("bucket")
-async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
+async def status(client: api.Client, /, *, bucket: str, is_json: bool) -> int:
     log = await api.get(client, api.AccessLogStatus, "access-log", bucket=bucket)
     found = await api.get(client, api.InventoryStatuses, "inventories", bucket=bucket)
     target = f"s3://{log.target_bucket}/{log.target_prefix}"
@@ -62,9 +60,7 @@ async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
 @click.option("--wait", is_flag=True, help="Wait for the report. Exit with 1 if it fails.")
-async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
-    import asyncio  # noqa: PLC0415 - `--help` does not need it
-
+async def run(client: api.Client, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
     inventory = await api.post(
         client, api.InventoryStatus, "inventories/run", bucket=bucket, id=name
     )

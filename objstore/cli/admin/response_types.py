@@ -1,4 +1,4 @@
-"""The server's structs for the responses that commands read. Use them through `api`, which loads this module lazily.
+"""The server's structs for the responses that commands read, and the client. `api` loads them lazily.
 
 A field that is added to a released response needs a default, because commands also work with older servers.
 """
@@ -6,8 +6,6 @@ A field that is added to a released response needs a default, because commands a
 # ruff: noqa: F401 - the imports are this module's content
 
 from __future__ import annotations
-
-import msgspec
 
 from objstore.admin.activity import Activity, OtherJob
 from objstore.admin.bucket_replication import DestinationStatus, ReplicationReport
@@ -32,6 +30,7 @@ from objstore.admin.snapshots import (
 from objstore.admin.store import Cluster
 from objstore.admin.targets import Targets, TargetStatus, TargetTest
 from objstore.bucket_replication.verify import VerificationStep
+from objstore.cli.admin.client import AdminClient as Client
 from objstore.console.object_search import Found
 from objstore.iceberg.admin import WarehouseRemoved, Warehouses, WarehouseStatus
 from objstore.iceberg.rollback import TableRollback
@@ -48,9 +47,3 @@ class AnyRestore(Restore, frozen=True, kw_only=True):
     undo_snapshot: str | None = None
     allow_data_loss: bool = False
     phase: Phase = Phase.COPY
-
-
-class AnyRestores(msgspec.Struct, frozen=True):
-    """The restores of a bucket, from any release."""
-
-    restores: list[AnyRestore]

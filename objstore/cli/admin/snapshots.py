@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -18,9 +18,6 @@ from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, echo_row, format_size
 from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["snapshot"]
 
@@ -48,7 +45,7 @@ def snapshot() -> None:
 )
 @_bucket
 @click.argument("name", required=False, default="")
-async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+async def create(client: api.Client, bucket: str, name: str, *, is_json: bool) -> None:
     found = await api.post(client, api.BucketSnapshot, _path(bucket, "snapshots"), name=name)
     title = f"{found.id} ({name})" if name else found.id
     line = f"Created snapshot {title} with {counted(found.objects, 'object')}."
@@ -64,7 +61,7 @@ async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) 
     reads=True,
 )
 @_bucket
-async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
+async def list_(client: api.Client, bucket: str, *, is_json: bool) -> None:
     found = await api.get(client, api.BucketSnapshots, _path(bucket, "snapshots"))
     echo_response(found, _table(found), is_json=is_json)
 
@@ -72,7 +69,8 @@ async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
 @admin_command(
     snapshot,
     "diff",
-    "List the keys that were added, changed or deleted between a snapshot and another one or the live bucket.",
+    "List the keys that were added, changed or deleted between a snapshot and another one or the live bucket.\n\n"
+    "--json prints one JSON object per line.",
     "  objstore-node snapshot diff photos monday\n"
     "  objstore-node snapshot diff photos monday tuesday --prefix 2026/",
     reads=True,
@@ -82,7 +80,7 @@ async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
 @click.argument("other", required=False)
 @click.option("--prefix", default="", metavar="PREFIX", help="Compare only keys with this prefix.")
 async def diff(
-    client: AdminClient, bucket: str, name: str, other: str | None, prefix: str, *, is_json: bool
+    client: api.Client, bucket: str, name: str, other: str | None, prefix: str, *, is_json: bool
 ) -> None:
     async def id_of(name: str) -> str:
         """A name could pass to another snapshot between two pages."""
@@ -105,16 +103,17 @@ async def diff(
     snapshot,
     "restore",
     "Restore a bucket or prefix to a snapshot. Keys that the snapshot lacks are deleted.\n\n"
-    "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
-    "The restore runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
+    "To get one object back, pass its key as --prefix. `snapshot list` shows the snapshots. "
+    "The restore checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
+    "It runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
     "Exit code: 0 every key was restored; 1 otherwise.",
     "  objstore-node snapshot restore photos monday --dry-run\n"
-    "  objstore-node snapshot restore photos monday --prefix 2026/",
+    "  objstore-node snapshot restore photos monday --prefix 2026/cat.jpg",
 )
 @_bucket
 @click.argument("snapshot")
 @restore_options
-async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> int:
+async def restore(client: api.Client, /, *, is_json: bool, **options: Any) -> int:
     return await run_restore(client, is_json=is_json, **options)
 
 
@@ -127,7 +126,7 @@ async def restore(client: AdminClient, /, *, is_json: bool, **options: Any) -> i
 @_bucket
 @_snapshot
 @yes_option
-async def delete(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+async def delete(client: api.Client, bucket: str, name: str, *, is_json: bool) -> None:
     path = _path(bucket, "snapshots", name)
     if will_ask():
         found = await api.get(client, api.BucketSnapshot, path)
@@ -167,7 +166,7 @@ async def delete(client: AdminClient, bucket: str, name: str, *, is_json: bool) 
     help="`credential-process` is for the setting credential_process of an AWS profile.",
 )
 async def credentials(
-    client: AdminClient, bucket: str, name: str, duration: int, form: str, *, is_json: bool
+    client: api.Client, bucket: str, name: str, duration: int, form: str, *, is_json: bool
 ) -> None:
     path = _path(bucket, "snapshots", name, "credentials")
     found = await api.post(client, api.PinnedCredentials, path, duration_seconds=duration)
@@ -224,7 +223,7 @@ def schedule() -> None:
 )
 @yes_option
 async def set_schedule(
-    client: AdminClient, bucket: str, name: str, every: int, keep: int, *, is_json: bool
+    client: api.Client, bucket: str, name: str, every: int, keep: int, *, is_json: bool
 ) -> None:
     if will_ask():
         known = await api.get(client, api.SnapshotSchedules, _path(bucket, "snapshot-schedules"))
@@ -245,7 +244,7 @@ async def set_schedule(
     reads=True,
 )
 @_bucket
-async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> int:
+async def list_schedules(client: api.Client, bucket: str, *, is_json: bool) -> int:
     found = await api.get(client, api.SnapshotSchedules, _path(bucket, "snapshot-schedules"))
     lines = [*map(_schedule_line, found.schedules)] or ["The bucket has no schedules."]
     echo_response(found, lines, is_json=is_json)
@@ -260,7 +259,7 @@ async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> 
 )
 @_bucket
 @click.argument("name")
-async def remove_schedule(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+async def remove_schedule(client: api.Client, bucket: str, name: str, *, is_json: bool) -> None:
     await client.api("DELETE", _path(bucket, "snapshot-schedules", name))
     line = f"Removed the schedule {name}. Its snapshots stay until you delete them."
     echo_response({"ok": True}, [line], is_json=is_json)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -15,9 +15,6 @@ from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_response
 from objstore.config.text import decode, plain
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["target"]
 
@@ -57,7 +54,7 @@ def target() -> None:
 )
 @click.option("--replace", is_flag=True, help="Replace a target of the same name.")
 async def add(
-    client: AdminClient,
+    client: api.Client,
     /,
     *,
     values: Sequence[str],
@@ -80,7 +77,7 @@ async def add(
     "  objstore-node target list",
     reads=True,
 )
-async def list_targets(client: AdminClient, *, is_json: bool) -> None:
+async def list_targets(client: api.Client, *, is_json: bool) -> None:
     found = await api.get(client, api.Targets, "targets")
     document = {"targets": api.raw(found)["targets"]}
     echo_response(document, map(_target_line, found.targets), is_json=is_json)
@@ -94,7 +91,7 @@ async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     reads=True,
 )
 @click.argument("name")
-async def test(client: AdminClient, name: str, *, is_json: bool) -> int:
+async def test(client: api.Client, name: str, *, is_json: bool) -> int:
     result = await api.post(client, api.TargetTest, f"targets/{quote(name, safe='')}/test")
     echo_response(result, (), is_json=is_json)
     echo(f"{name}: {result.error or 'OK'}", err=is_json or not result.is_ok)
@@ -114,7 +111,7 @@ async def test(client: AdminClient, name: str, *, is_json: bool) -> int:
 @click.argument("bucket")
 @click.argument("key")
 @yes_option
-async def skip(client: AdminClient, name: str, bucket: str, key: str) -> None:
+async def skip(client: api.Client, name: str, bucket: str, key: str) -> None:
     confirm(f"The target {name} will never receive the failing event for {bucket}/{key}.")
     await client.api("POST", f"targets/{quote(name, safe='')}/skip", {"bucket": bucket, "key": key})
 
@@ -126,7 +123,7 @@ async def skip(client: AdminClient, name: str, bucket: str, key: str) -> None:
     "  objstore-node target remove thumbnails",
 )
 @click.argument("name")
-async def remove(client: AdminClient, name: str) -> None:
+async def remove(client: api.Client, name: str) -> None:
     await client.api("DELETE", f"targets/{quote(name, safe='')}")
 
 

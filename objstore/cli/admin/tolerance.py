@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -11,9 +11,6 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.output import echo_response, format_size
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["tolerance"]
 
@@ -46,7 +43,7 @@ _RAISES_LEVEL: Final = (
 @click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
 @yes_option
 async def tolerance(
-    client: AdminClient, losses: int | None, *, survive: str | None, dry_run: bool, is_json: bool
+    client: api.Client, losses: int | None, *, survive: str | None, dry_run: bool, is_json: bool
 ) -> None:
     if losses is None:
         report = await api.get(client, api.FaultTolerance, "tolerance")

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -20,9 +20,6 @@ from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, restrict_output_file
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["warehouse"]
 
@@ -83,7 +80,7 @@ def warehouse() -> None:
     "PyIceberg's other catalogs.",
 )
 async def create(  # noqa: PLR0913 - its options
-    client: AdminClient,
+    client: api.Client,
     /,
     *,
     bucket: str,
@@ -131,7 +128,7 @@ async def create(  # noqa: PLR0913 - its options
 @admin_command(
     warehouse, "list", "List the warehouses.", "  objstore-node warehouse list", reads=True
 )
-async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
+async def list_warehouses(client: api.Client, /, *, is_json: bool) -> None:
     found = await api.get(client, api.Warehouses, "warehouses")
     echo_response(found, found.buckets, is_json=is_json)
     if not (found.buckets or is_json):
@@ -147,7 +144,7 @@ async def list_warehouses(client: AdminClient, /, *, is_json: bool) -> None:
 )
 @click.argument("bucket")
 @_client_option
-async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json: bool) -> None:
+async def show(client: api.Client, /, *, bucket: str, only: str | None, is_json: bool) -> None:
     status = await api.get(client, api.WarehouseStatus, _path(bucket))
     if only and not is_json:
         echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse add` fills them in.", err=True)
@@ -170,7 +167,7 @@ async def show(client: AdminClient, /, *, bucket: str, only: str | None, is_json
 @click.option("--snapshot", required=True, metavar="NAME", help="Name or ID of a bucket snapshot.")
 @click.option("--dry-run", is_flag=True, help="Check and report the changes, without making them.")
 async def rollback(
-    client: AdminClient, /, *, bucket: str, table: str, is_json: bool, **request: Any
+    client: api.Client, /, *, bucket: str, table: str, is_json: bool, **request: Any
 ) -> int:
     *levels, name = (one.replace(r"\.", ".") for one in re.split(r"(?<!\\)\.", table))
     if not levels:
@@ -203,7 +200,7 @@ async def rollback(
     "  objstore-node warehouse remove lake",
 )
 @click.argument("bucket")
-async def disable(client: AdminClient, /, *, bucket: str, is_json: bool) -> None:
+async def disable(client: api.Client, /, *, bucket: str, is_json: bool) -> None:
     found = api.decode(api.WarehouseRemoved, await client.api("DELETE", _path(bucket)))
     line = f"The bucket {bucket} is not a warehouse. Nothing was changed."
     if found.was_warehouse:

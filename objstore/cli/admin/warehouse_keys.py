@@ -17,7 +17,6 @@ from objstore.cli.output import echo
 
 if TYPE_CHECKING:
     from objstore.cli.admin import api
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["warehouse_user", "working_keys"]
 
@@ -30,7 +29,7 @@ _BUCKET_ACTIONS: Final = ("s3:ListBucket", "s3:GetBucketLocation", "s3:ListBucke
 
 
 async def working_keys(
-    client: AdminClient, access_key: str = "", secret_key: str = ""
+    client: api.Client, access_key: str = "", secret_key: str = ""
 ) -> dict[str, str] | None:
     """Return the keys with the name of their user, or None if the store rejects them."""
     if not access_key:
@@ -46,7 +45,7 @@ async def working_keys(
 
 
 async def warehouse_user(
-    client: AdminClient, status: api.WarehouseStatus, *, is_required: bool
+    client: api.Client, status: api.WarehouseStatus, *, is_required: bool
 ) -> dict[str, str] | None:
     """Return the keys of the warehouse's user. Unless they are required, an existing user gets no new key."""
     name, arn = f"iceberg-{status.bucket}"[:64], f"arn:aws:s3:::{status.bucket}"
@@ -71,7 +70,7 @@ async def warehouse_user(
 
 
 async def _existing_user(
-    client: AdminClient, name: str, bucket: str, *, is_required: bool
+    client: api.Client, name: str, bucket: str, *, is_required: bool
 ) -> dict[str, str] | None:
     policy = ""
     try:
@@ -105,7 +104,7 @@ async def _existing_user(
     )
 
 
-async def _new_key(client: AdminClient, name: str) -> dict[str, str]:
+async def _new_key(client: api.Client, name: str) -> dict[str, str]:
     """Return the pair from the response, because an older server ignores the chosen one."""
     access_key = "AKIA" + base64.b32encode(secrets.token_bytes(10)).decode()
     chosen = {"AccessKeyId": access_key, "SecretAccessKey": client.derived_secret(access_key)}

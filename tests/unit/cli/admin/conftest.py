@@ -21,7 +21,7 @@ def name():
 def command(monkeypatch, http_server, tmp_path, closed_address):
     """Run a command; with `data` on a store without a server, else beside the running one."""
 
-    def run(line, *, data=None, stdin=None):
+    def run(line, *words, data=None, stdin=None):
         if data is None:
             monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", http_server.access_key)
             monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", http_server.secret_key)
@@ -33,6 +33,8 @@ def command(monkeypatch, http_server, tmp_path, closed_address):
         monkeypatch.setattr(
             store, "configure_logs", lambda _settings: None
         )  # it lasts for the process
-        return CliRunner().invoke(cli, [*line.split(), *where], input=stdin, standalone_mode=False)
+        return CliRunner().invoke(
+            cli, [*line.split(), *words, *where], input=stdin, standalone_mode=False
+        )
 
     return run
