@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -17,9 +17,6 @@ from objstore.cli.healing import work_text
 from objstore.cli.options import duration, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["explain", "locate", "search", "share", "status"]
 
@@ -44,7 +41,7 @@ _top: Final = click.Group()
 @click.argument("key")
 @click.option("--version-id", metavar="ID", help="Object version.  [default: the current version]")
 async def locate(
-    client: AdminClient, bucket: str, key: str, version_id: str | None, *, is_json: bool
+    client: api.Client, bucket: str, key: str, version_id: str | None, *, is_json: bool
 ) -> None:
     parameters = {"bucket": bucket, "key": key}
     if version_id is not None:
@@ -89,7 +86,7 @@ def _placement_lines(found: api.Explanation, places: Mapping[str, str]) -> Itera
     "  objstore-node status",
     reads=True,
 )
-async def status(client: AdminClient, *, is_json: bool) -> int:
+async def status(client: api.Client, *, is_json: bool) -> int:
     # In this order, the problems include the losses of every rebuild that is shown as finished.
     activity = await api.get(client, api.Activity, "activity")
     cluster = await api.get(client, api.Cluster, "cluster")
@@ -109,7 +106,7 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
     return int(bool(cluster.problems))
 
 
-async def _optional(client: AdminClient, kind: type[api.T], path: str) -> api.T | None:
+async def _optional(client: api.Client, kind: type[api.T], path: str) -> api.T | None:
     """Get a part of the status that may be missing."""
     try:
         return await api.get(client, kind, path)
@@ -119,7 +116,7 @@ async def _optional(client: AdminClient, kind: type[api.T], path: str) -> api.T 
         return None
 
 
-async def _space(client: AdminClient) -> dict[str, Any]:
+async def _space(client: api.Client) -> dict[str, Any]:
     """Get the logical and physical bytes. An unavailable catalog must not hold up the status."""
     try:
         async with asyncio.timeout(_SPACE_S):
@@ -180,7 +177,7 @@ def _status_lines(
     metavar="COUNT",
     help="Maximum number of objects to list.",
 )
-async def search(client: AdminClient, /, *, is_json: bool, limit: int, **parameters: str) -> None:
+async def search(client: api.Client, /, *, is_json: bool, limit: int, **parameters: str) -> None:
     found = await api.get(client, api.Found, "search", **parameters, limit=str(limit))
     lines = [f"{one.modified}  {format_size(one.size):>10}  {one.key}" for one in found.objects]
     total = f"{counted(found.found, 'object')}, {format_size(found.bytes)}"
@@ -216,7 +213,7 @@ def share() -> None:
 )
 @click.option("--hours", type=click.FloatRange(0.01, 168), default=24, hidden=True)
 async def share_add(
-    client: AdminClient, /, *, seconds: int | None, hours: float, is_json: bool, **named: str
+    client: api.Client, /, *, seconds: int | None, hours: float, is_json: bool, **named: str
 ) -> None:
     expires_s = seconds or round(hours * 3600)
     link = await api.post(client, api.ShownShare, "shares", **named, expires_s=expires_s)
@@ -224,7 +221,7 @@ async def share_add(
 
 
 @admin_command(share, "list", "List active share links.", "  objstore-node share list", reads=True)
-async def share_list(client: AdminClient, *, is_json: bool) -> None:
+async def share_list(client: api.Client, *, is_json: bool) -> None:
     found = await api.get(client, api.Shares, "shares")
     lines = [
         f"{one.id}  until {one.expires}  {one.by}  {one.bucket}/{one.key}" for one in found.shares
@@ -236,5 +233,5 @@ async def share_list(client: AdminClient, *, is_json: bool) -> None:
     share, "remove", "Revoke a share link.", "  objstore-node share remove SHAREABCDEFGHIJKL"
 )
 @click.argument("name", metavar="ID")
-async def share_remove(client: AdminClient, name: str) -> None:
+async def share_remove(client: api.Client, name: str) -> None:
     await client.api("DELETE", f"shares/{quote(name, safe='')}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -14,9 +14,6 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.healing import work_text
 from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo_response
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["job", "paused_note", "resume"]
 
@@ -41,7 +38,7 @@ def job() -> None:
     "  objstore-node job list",
     reads=True,
 )
-async def list_jobs(client: AdminClient, *, is_json: bool) -> None:
+async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     activity = await api.get(client, api.Activity, "activity")
     work, lines, busy = [], [], "waiting" if client.has_store_open else "running"
     for one in (*activity.jobs, *activity.other_jobs):
@@ -86,7 +83,7 @@ def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]
 @click.argument(
     "kinds", metavar="KIND...", nargs=-1, required=True, type=click.Choice([*_KINDS, "all"])
 )
-async def resume_jobs(client: AdminClient, kinds: tuple[str, ...], *, is_json: bool) -> None:
+async def resume_jobs(client: api.Client, kinds: tuple[str, ...], *, is_json: bool) -> None:
     response = await client.api("POST", "resume", {"kinds": _KINDS if "all" in kinds else kinds})
     paused = ", ".join(response["paused"])
     line = f"Still paused: {paused}" if paused else "No jobs are paused."

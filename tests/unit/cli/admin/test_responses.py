@@ -5,11 +5,16 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from contextlib import suppress
+from datetime import datetime
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from objstore.cli.admin.client import AdminClient
+from objstore.cli.admin.pitr import _time
 from objstore.clock import SystemClock
 from tests.kit.waiting import wait_until
 
@@ -77,6 +82,18 @@ def test_a_deletion_is_undone_with_a_relative_time(command, s3, name, monkeypatc
     monkeypatch.setattr("objstore.cli.admin.pitr.SystemClock", lambda: later)
     assert command(f"pitr restore {name} --at", "1h30m ago").return_value == 0
     assert s3.get_object(Bucket=name, Key="cat")["Body"].read() == b"meow"
+
+
+@given(
+    st.lists(st.sampled_from(["1", "9" * 20, ".", " ", "-", "m", "days", "ago", "T", "Z", "\n"]))
+)
+def test_any_text_gives_a_past_time_or_is_left_to_the_server(words):
+    with suppress(ValueError):
+        at = _time(text := "".join(words))
+        assert (
+            at == text
+            or 0 <= datetime.fromisoformat(at).timestamp() <= SystemClock().now() / 1000 + 1
+        )
 
 
 def test_help_loads_no_response_type():
