@@ -54,6 +54,10 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
         page.get_by_text(text("job.progress", percent=40, size="3 GiB")).wait_for()
         assert page.get_by_role("progressbar", name="Drive rebuild").get_attribute("value") == "40"
     page.locator(".figure", has_text="Healing").wait_for()
+    job |= {"name": "move", "parts": [{"is_paused": True}]}
+    page.get_by_role("button", name="Refresh").click()
+    page.get_by_role("listitem").filter(has_text="Rebalance").get_by_text("Paused").wait_for()
+    assert page.locator(".figure", has_text="Healing").count() == 0
 
 
 def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):

@@ -8,7 +8,7 @@ import { Progress } from "../parts/progress.js";
 import { h, useRef } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
-import { t, textOr } from "../texts.js";
+import { said, t, textOr } from "../texts.js";
 
 const LOOK_MS = 2000;
 
@@ -64,17 +64,23 @@ export function Page() {
 function JobRow({ job }) {
   const { name, ended, progress, left } = job;
   const counted = progress && !progress.is_counting && progress;
+  // A rebalance reports in its only part that it is paused or blocked.
+  const rebalance = name === "move" ? job.parts[0] : undefined;
+  const isPaused = job.is_paused || rebalance?.is_paused;
   const title = textOr(`job.${name}`, name);
   const done = job.done ?? 0;
   const first = useRef({ at: performance.now(), done });
   const rate = (1000 * (done - first.current.done)) / (performance.now() - first.current.at);
   const leftS = progress ? progress.left_s : left !== null && rate > 0 ? left / rate : null;
+  const idle = ended ? t("job.ended", { time: formatTime(new Date(ended)) }) : t("job.idle");
   return h(
     "li",
     null,
-    h(Icon, { name: isBusy(job) || job.error ? "activity" : "check" }),
+    h(Icon, { name: isPaused ? "pause" : isBusy(job) || job.error ? "activity" : "check" }),
     h("div", null, h("strong", null, title), h("p", { class: "quiet" }, textOr(`job.${name}.about`, ""))),
     job.error && h("p", { class: "state bad" }, t("job.failed", { error: job.error })),
+    isPaused && h("p", { class: "state warn" }, t("state.paused")),
+    !isPaused && rebalance?.error && h("p", { class: "bad" }, said(rebalance.error)),
     isBusy(job)
       ? [
           counted
@@ -88,6 +94,6 @@ function JobRow({ job }) {
             leftS !== null && ` · ${t("left", { time: formatDuration(leftS) })}`,
           ),
         ]
-      : !job.error && h("p", { class: "quiet" }, ended ? t("job.ended", { time: formatTime(new Date(ended)) }) : t("job.idle")),
+      : !job.error && !isPaused && h("p", { class: "quiet" }, idle),
   );
 }
