@@ -72,7 +72,6 @@ class DataRings:
         self.version = ring.version
         self.schemes = self._schemes[ring.version]
         self.scheme = self.schemes.large
-        """The scheme of new large objects."""
         self.tolerance = ring.tolerance
         several = count_domains(ring.members) < len(ring.members)
         self.nodes = {member.drive: member.node for member in ring.members if several}

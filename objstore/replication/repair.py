@@ -165,7 +165,6 @@ class BlockRepair:
     async def _examine(
         self, shard: int, *, is_header_enough: bool = False
     ) -> ShardHeader | ObjstoreError:
-        """Return the header of an intact shard, or its error."""
         drive_id = self._places[shard]
         drive = None if drive_id is None else self._drives.get(drive_id)
         if drive is None:
