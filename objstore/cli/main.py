@@ -118,56 +118,31 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": {
-        "serve": "main",
-        "status": "admin.api_commands",
-        "healthcheck": "main",
-        "version": "main",
-    }
-    | {"server": "server", "minio": "minio", "install-minio": "minio"},
-    "Buckets": {
-        "bucket": "admin.buckets",
-        "search": "admin.api_commands",
-        "share": "admin.api_commands",
-        "watch": "watch",
-        "import": "importing",
-        "lifecycle": "admin.lifecycle",
-        "report": "admin.reports",
-        "target": "admin.targets",
-        "warehouse": "admin.warehouse",
-    },
-    "Access": dict.fromkeys(("user", "key", "policy", "access"), "admin.iam")
-    | {"account": "admin.buckets", "ldap": "admin.ldap"},
-    "Protection": {
-        "pitr": "admin.pitr",
-        "snapshot": "admin.snapshots",
-        "backup": "backup",
-        "restore": "backup",
-        "replication": "admin.replication",
-        "master-key": "master_keys",
-        "tolerance": "admin.tolerance",
-        "clock": "clock",
-    },
-    "Maintenance": {
-        "job": "admin.jobs",
-        "scrub": "scrub",
-        "check": "main",
-        "locate": "admin.api_commands",
-        "capacity": "capacity",
-        "cluster": "cluster.commands",
-        "bench": "bench.command",
-    },
+    "Run": "serve status healthcheck version server minio install-minio",
+    "Buckets": "bucket search share watch import lifecycle report target warehouse",
+    "Access": "user key policy access account ldap",
+    "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
+    "Maintenance": "job scrub check locate capacity cluster bench",
 }
-"""The sections of the help, with the module of each command. `serve` starts without loading the others."""
-_MODULES: Final = {
-    name: module for names in SECTIONS.values() for name, module in names.items()
-} | {
-    "explain": "admin.api_commands",
-    "master-keys": "master_keys",
+"""The commands in each section of the help."""
+_LAZY_COMMANDS: Final = {
+    **{name: name for name in ("backup", "capacity", "clock", "minio", "scrub", "server", "watch")},
+    **{name: f"admin.{name}" for name in ("ldap", "lifecycle", "pitr", "replication", "tolerance")},
+    **{name: f"admin.{name}s" for name in ("bucket", "job", "report", "snapshot", "target")},
+    **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
+    **dict.fromkeys(("explain", "locate", "search", "share", "status"), "admin.api_commands"),
+    **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
+    "account": "admin.buckets",
+    "bench": "bench.command",
+    "cluster": "cluster.commands",
+    "import": "importing",
+    "install-minio": "minio",
     "reports": "admin.reports",
+    "restore": "backup",
     "resume": "admin.jobs",
+    "warehouse": "admin.warehouse",
 }
-"""All commands, with the hidden aliases."""
+"""The module of each lazily imported command or alias. `serve` starts without loading them."""
 
 
 class Commands(click.Group):
@@ -182,18 +157,20 @@ class Commands(click.Group):
         return super().parse_args(context, arguments)
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        return sorted(_MODULES)
+        return sorted({*self.commands, *_LAZY_COMMANDS})
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Return the command of a name, None if there is none."""
-        if name in _MODULES and name not in self.commands:
+        if name in _LAZY_COMMANDS and name not in self.commands:
             attribute = "import_" if name == "import" else name.replace("-", "_")
-            self.add_command(getattr(import_module(f"objstore.cli.{_MODULES[name]}"), attribute))
+            self.add_command(
+                getattr(import_module(f"objstore.cli.{_LAZY_COMMANDS[name]}"), attribute)
+            )
         return super().get_command(context, name)
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         for title, names in SECTIONS.items():
-            commands = filter(None, (self.get_command(context, name) for name in names))
+            commands = filter(None, (self.get_command(context, name) for name in names.split()))
             with formatter.section(title):
                 formatter.write_dl([(f"{one.name:<13}", one.short_help or "") for one in commands])
 

@@ -78,7 +78,7 @@ def flags(command):
 
 
 def test_every_top_level_command_is_in_one_section():
-    listed = [name for names in SECTIONS.values() for name in names]
+    listed = [name for names in SECTIONS.values() for name in names.split()]
     assert sorted(listed) == sorted(name for name in VISIBLE if " " not in name)
 
 

@@ -28,14 +28,14 @@ This page describes every `objstore-node` command; `objstore-node COMMAND --help
 - **Quantities.** Durations and sizes are written as in the [settings](settings.md), such as `1h30m` and `10GiB`.
 - **Confirmation.** A command with `--yes` can do something irreversible, and asks first on a terminal. If you decline,
   it exits with 2. It never asks without a terminal, or in a script that you start from one.
-- **Connection.** Admin commands use the running server, or open the data directories if it is stopped. See
-  [credentials](administration.md). The `cluster` commands connect to a node's peer port.
+- **Connection.** Admin commands use the root keys if they find them, and otherwise the `AWS_*` variables; see the
+  [admin API](administration.md). With the root keys, they also work on a stopped store. `cluster` commands use a node's peer port.
 """
 _SERVERS: Final = frozenset({"serve", "server"})
 """Their options are the settings, which have their own page."""
 _SHARED_MIN: Final = 6
 """Options that this many commands share are described once."""
-_CONNECTION: Final = "Uses the running server"
+_CONNECTION: Final = "Uses the root keys"
 """The paragraph of every admin command, which the opening replaces."""
 _SUMMARY_WIDTH: Final = 200
 _CODE: Final = re.compile(r"(`[^`]*`)")
@@ -60,7 +60,7 @@ def cli_page() -> str:
     uses = Counter(row for command in visible.values() for row in _option_rows(command).values())
     shared = [row for row, count in uses.items() if count >= _SHARED_MIN]
     index = [
-        f"| {title} | {', '.join(f'[`{name}`](#{name})' for name in names)} |"
+        f"| {title} | {', '.join(f'[`{name}`](#{name})' for name in names.split())} |"
         for title, names in SECTIONS.items()
     ]
     blocks = [
@@ -69,7 +69,7 @@ def cli_page() -> str:
         "## Common options",
         _table("Option", shared),
     ]
-    for top in (name for names in SECTIONS.values() for name in names):
+    for top in (name for names in SECTIONS.values() for name in names.split()):
         for name, command in visible.items():
             if name.split()[0] == top:
                 blocks += _section(name, command, shared)

@@ -5,20 +5,27 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
-from typing import Literal
+from typing import Any, Final, Literal
 
 import click
 
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import print_failure, print_startup_error
-from objstore.cli.options import PATH, config_option, duration, hidden_alias, json_option
+from objstore.cli.options import (
+    PATH,
+    config_option,
+    duration,
+    hidden_alias,
+    json_option,
+    option_group,
+)
 from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
-__all__ = ["cluster", "finalize", "node_options", "resolve"]
+__all__ = ["cluster", "finalize", "resolve"]
 
 _HELP_OF_GENERATION = """Generate the secret that authenticates the nodes of a cluster.
 
@@ -209,23 +216,37 @@ Example:
 """
 
 
-def node_options(command: _Command) -> _Command:
-    """Add the options that select the node to connect to."""
-    for option in (
-        json_option,
-        config_option,
-        click.option(
-            "--cluster-secret-file",
-            type=click.Path(readable=False),
-            metavar="PATH",
-            help="File that contains the cluster secret.",
-        ),
-        click.option(
-            "--peer-address", metavar="HOST:PORT", help="Peer address of any running node."
-        ),
-    ):
-        command = option(command)
-    return command
+_Node = tuple[Mapping[str, str | None], Mapping[str, str], Path | None]
+"""What selects the node to connect to: the options, the environment and the settings file."""
+_node_options: Final = option_group(
+    click.option("--peer-address", metavar="HOST:PORT", help="Peer address of any running node."),
+    click.option(
+        "--cluster-secret-file",
+        type=click.Path(readable=False),
+        metavar="PATH",
+        help="File that contains the cluster secret.",
+    ),
+    config_option,
+    json_option,
+)
+
+
+def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command], _Command]:
+    """Pass a command its node, and print its errors below the heading `failure`. A change may have an unknown outcome."""
+
+    def decorate(function: _Command) -> _Command:
+        @wraps(function)
+        def run(config: Path | None, **options: Any) -> int:
+            given = {name: options.pop(name) for name in ("peer_address", "cluster_secret_file")}
+            try:
+                return function((given, os.environ, config), **options)
+            except StartupError as error:
+                report = print_failure if changes else print_startup_error
+                return report(error, failure or "Nothing was changed:")
+
+        return _node_options(run)
+
+    return decorate
 
 
 @click.group(short_help="Manage a cluster of several nodes.")
@@ -257,14 +278,11 @@ def secret(*, is_json: bool) -> None:
     is_flag=True,
     help="Also exit with 1 if objects are unrecoverable, as `status` does.",
 )
-@node_options
-def status(config: Path | None, *, is_json: bool, strict: bool, **given: str | None) -> int:
+@_on_node("objstore-node cluster status cannot reach a node:")
+def status(target: _Node, *, is_json: bool, strict: bool) -> int:
     from objstore.cli.cluster.status import ask_for_status  # noqa: PLC0415
 
-    try:
-        found = ask_for_status(given, os.environ, config)
-    except StartupError as error:
-        return print_startup_error(error, "objstore-node cluster status cannot reach a node:")
+    found = ask_for_status(*target)
     if is_json:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
@@ -278,8 +296,8 @@ def status(config: Path | None, *, is_json: bool, strict: bool, **given: str | N
     type=duration(),
     help="Give up after this time.  [default: never]",
 )
-@node_options
-def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: str | None) -> int:
+@_on_node("objstore-node cluster wait could not run:")
+def wait(target: _Node, *, is_json: bool, timeout: float | None) -> int:
     from objstore.cli.cluster.wait import (  # noqa: PLC0415
         DataLoss,
         RepairsPossible,
@@ -289,10 +307,7 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
     def report(reason: str) -> None:
         click.echo(f"Waiting: {reason}", err=True)
 
-    try:
-        reason = wait_until_settled(given, os.environ, config, timeout, report)
-    except StartupError as error:
-        return print_startup_error(error, "objstore-node cluster wait could not run:")
+    reason = wait_until_settled(*target, timeout, report)
     if isinstance(reason, RepairsPossible):
         click.echo(_REPAIRS_NOTE, err=True)
     if is_json:
@@ -304,29 +319,19 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
 
 
 @cluster.command(help=_HELP_OF_CHECK, short_help="Verify all metadata and data.")
-@node_options
-def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+@_on_node("objstore-node cluster check could not run:")
+def check(target: _Node, *, is_json: bool) -> int:
     from objstore.cli.cluster.check import check_cluster, print_check  # noqa: PLC0415
 
-    try:
-        result = check_cluster(given, os.environ, config)
-    except StartupError as error:
-        return print_startup_error(error, "objstore-node cluster check could not run:")
+    result = check_cluster(*target)
     return print_check(result, is_json=is_json)
 
 
-def _change(
-    config: Path | None, given: Mapping[str, str | None], *, is_json: bool, **request: str | int
-) -> int:
+def _change(target: _Node, *, is_json: bool, **request: str | int) -> int:
     """Send a change request (add, drain, remove, throttle) or its dry run, print the rebalance plan, and return the exit code."""
     from objstore.cli.cluster.changes import ask_for_change, plan_lines  # noqa: PLC0415
 
-    try:
-        text, outlook = ask_for_change(given, os.environ, config, request)
-    except StartupError as error:
-        if request.get("is_trial"):
-            return print_startup_error(error, "No plan was computed:")
-        return print_failure(error)
+    text, outlook = ask_for_change(*target, request)
     is_proposal = bool(request.get("is_trial") and (request.get("add") or request.get("drain")))
     for line in [text] if is_json else plan_lines(outlook, is_proposal=is_proposal):
         click.echo(line)
@@ -336,58 +341,55 @@ def _change(
 @cluster.command(help=_HELP_OF_PLAN, short_help="Show data distribution, or preview a change.")
 @click.option("--add", default="", metavar="NODE", help="Preview adding this node.")
 @click.option("--drain", default="", metavar="NODE", help="Preview draining this node.")
-@node_options
-def plan(config: Path | None, *, is_json: bool, add: str, drain: str, **given: str | None) -> int:
-    return _change(config, given, is_json=is_json, add=add, drain=drain, is_trial=True)
+@_on_node("No plan was computed:")
+def plan(target: _Node, *, is_json: bool, add: str, drain: str) -> int:
+    return _change(target, is_json=is_json, add=add, drain=drain, is_trial=True)
 
 
 @cluster.command(help=_HELP_OF_ADD, short_help="Add a node to data placement.")
 @click.argument("node", default="all")
-@node_options
-def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
-    return _change(config, given, is_json=is_json, add=node)
+@_on_node(changes=True)
+def add(target: _Node, *, is_json: bool, node: str) -> int:
+    return _change(target, is_json=is_json, add=node)
 
 
 @cluster.command(help=_HELP_OF_DRAIN, short_help="Move all data off a node.")
 @click.argument("node")
-@node_options
-def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
-    return _change(config, given, is_json=is_json, drain=node)
+@_on_node(changes=True)
+def drain(target: _Node, *, is_json: bool, node: str) -> int:
+    return _change(target, is_json=is_json, drain=node)
 
 
 @cluster.command(help=_HELP_OF_REMOVE, short_help="Remove a stopped or broken node.")
 @click.argument("node")
 @yes_option
-@node_options
-def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
+@_on_node(changes=True)
+def remove(target: _Node, *, is_json: bool, node: str) -> int:
     confirm(f"The cluster stops using the data on {node}, and rebuilds it from the other nodes.")
-    return _change(config, given, is_json=is_json, drain=node, is_gone=True)
+    return _change(target, is_json=is_json, drain=node, is_gone=True)
 
 
 @cluster.command(help=_HELP_OF_THROTTLE, short_help="Throttle the rebalance.")
 @click.argument("percent", metavar="PERCENT", type=click.IntRange(0, 100))
-@node_options
-def throttle(config: Path | None, *, is_json: bool, percent: int, **given: str | None) -> int:
-    return _change(config, given, is_json=is_json, pace=percent)
+@_on_node(changes=True)
+def throttle(target: _Node, *, is_json: bool, percent: int) -> int:
+    return _change(target, is_json=is_json, pace=percent)
 
 
 @cluster.command(help=_HELP_OF_PAUSE, short_help="Pause the rebalance.")
-@node_options
-def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
-    return _change(config, given, is_json=is_json, pace=0)
+@_on_node(changes=True)
+def pause(target: _Node, *, is_json: bool) -> int:
+    return _change(target, is_json=is_json, pace=0)
 
 
 @cluster.command(help=_HELP_OF_RESUME, short_help="Continue a paused rebalance.")
-@node_options
-def resume(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+@_on_node(changes=True)
+def resume(target: _Node, *, is_json: bool) -> int:
     from objstore.cli.cluster.changes import ask_for_change  # noqa: PLC0415
     from objstore.jobs.heal_throttle import THROTTLE_DEFAULT  # noqa: PLC0415
 
-    try:
-        _, outlook = ask_for_change(given, os.environ, config, {"is_trial": True})
-    except StartupError as error:
-        return print_startup_error(error, "Nothing was changed:")
-    return _change(config, given, is_json=is_json, pace=outlook.pace or THROTTLE_DEFAULT)
+    _, outlook = ask_for_change(*target, {"is_trial": True})
+    return _change(target, is_json=is_json, pace=outlook.pace or THROTTLE_DEFAULT)
 
 
 @cluster.group("control-store", short_help="Save or load the control store, without objects.")
@@ -402,14 +404,11 @@ def control_store() -> None:
 
 @control_store.command(help=_HELP_OF_BACKUP, short_help="Save the control store to a file.")
 @click.argument("file", type=PATH)
-@node_options
-def save(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
+@_on_node("No backup was created:")
+def save(target: _Node, *, file: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 
-    try:
-        saved, is_own = saving.save_control(given, os.environ, config, file)
-    except StartupError as error:
-        return print_startup_error(error, "No backup was created:")
+    saved, is_own = saving.save_control(*target, file)
     if is_json:
         click.echo(saving.json_of(saved, is_own=is_own))
         return 0
@@ -454,15 +453,8 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
 )
 @click.option("--dry-run", is_flag=True, help="Print the plan and what may be missing, and stop.")
 @yes_option
-@node_options
-def recover(
-    config: Path | None,
-    *,
-    without: tuple[str, ...],
-    dry_run: bool,
-    is_json: bool,
-    **given: str | None,
-) -> int:
+@_on_node("Nothing was recovered:", changes=True)
+def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: bool) -> int:
     import msgspec  # noqa: PLC0415 - keeps --help fast
 
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
@@ -471,13 +463,10 @@ def recover(
 
     command, show = RecoverCommand(without, dry_run), partial(click.echo, err=is_json)
     recovery = partial(run_recovery, command=command, show=show)
-    try:
-        if will_ask() and not dry_run:  # A connection would time out during the question.
-            dial_node(given, os.environ, config, partial(show_plan, command=command, show=show))
-            confirm("A recovery cannot be undone.")
-        report = dial_node(given, os.environ, config, recovery)
-    except StartupError as error:
-        return print_failure(error, "Nothing was recovered:")
+    if will_ask() and not dry_run:  # A connection would time out during the question.
+        dial_node(*target, partial(show_plan, command=command, show=show))
+        confirm("A recovery cannot be undone.")
+    report = dial_node(*target, recovery)
     for line in [msgspec.json.encode(report).decode()] if is_json else result_lines(report):
         click.echo(line)
     return 0 if report.is_complete else 1
@@ -490,14 +479,8 @@ def recover(
     help="The version to keep: `mirror` is from before the rollback, `etcd` was written after it.",
 )
 @yes_option
-@node_options
-def resolve(
-    config: Path | None,
-    *,
-    keep: Literal["mirror", "etcd"] | None,
-    is_json: bool,
-    **given: str | None,
-) -> int:
+@_on_node(changes=True)
+def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: bool) -> int:
     import msgspec  # noqa: PLC0415 - keeps --help fast
 
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415 - the same
@@ -507,10 +490,7 @@ def resolve(
         confirm(
             f"This keeps the {keep} version of each conflicting record, and discards the other."
         )
-    try:
-        result = call_node(given, os.environ, config, RESOLVE, keep)
-    except StartupError as error:
-        return print_failure(error)
+    result = call_node(*target, RESOLVE, keep)
     lines = _conflict_lines(result.conflicts, is_resolved=result.is_resolved)
     for line in [msgspec.json.encode(result).decode()] if is_json else lines:
         click.echo(line)
@@ -533,18 +513,15 @@ def _conflict_lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[
 
 @cluster.command(help=_HELP_OF_FINALIZE, short_help="Finish a rolling upgrade (irreversible).")
 @yes_option
-@node_options
-def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+@_on_node(changes=True)
+def finalize(target: _Node, *, is_json: bool) -> int:
     import msgspec  # noqa: PLC0415 - keeps --help fast
 
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
     from objstore.cluster.feature_level import FINALIZE  # noqa: PLC0415
 
     confirm("Afterwards, older versions can no longer start, so you cannot roll back.")
-    try:
-        result = call_node(given, os.environ, config, FINALIZE, None)
-    except StartupError as error:
-        return print_failure(error)
+    result = call_node(*target, FINALIZE, None)
     if is_json:
         click.echo(msgspec.json.encode(result).decode())
     elif result.level == result.previous:
