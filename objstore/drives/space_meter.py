@@ -57,6 +57,7 @@ class SpaceMeter(Job):
     scope = Scope.NODE
     interval_s = 10.0
     first_delay_s = 2.0
+    is_continuous = True
 
     def __init__(self, directories: DataDirectories, others: Sequence[RemoteNode]) -> None:
         super().__init__()

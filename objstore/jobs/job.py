@@ -80,7 +80,7 @@ class Job(ABC):
     first_delay_s = 0.0
     is_suspended: Callable[[], Awaitable[bool]] | None = None
     """If set, the runner does not call `work` while it returns True."""
-    is_continuous = False  # True if `work` does not return when it has nothing to do.
+    is_continuous = False  # True if a run may never end, so that its duration means nothing.
     subject = ""
     """Set for a command on a stopped store: a job with several tasks works only on this one."""
 

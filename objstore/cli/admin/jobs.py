@@ -34,7 +34,8 @@ def job() -> None:
 @admin_command(
     job,
     "list",
-    "List the background work of all nodes, with its progress.\n\nEach node counts a queue up to 1,000 entries.",
+    "List the background work of all nodes, with its progress.\n\nEach node counts a queue up to 1,000 entries. "
+    "The load from clients is on the console's Metrics page.",
     "  objstore-node job list",
     reads=True,
 )
@@ -63,11 +64,7 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
 
 def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]:
     done = f", {part.done}" + (f" of {part.total}" if part.total else "") + " done"
-    text = (
-        subject
-        + (done if (part.done or part.total) and not part.progress else "")
-        + work_text(part)
-    )
+    text = subject + (done if part.done is not None and not part.progress else "") + work_text(part)
     row = f"{name:<18} {state:<8} {text.lstrip(',: ')}".rstrip()
     return [row, f"  {part.error}"] if part.error else [row]
 

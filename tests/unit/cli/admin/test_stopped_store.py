@@ -29,6 +29,7 @@ pytestmark = pytest.mark.usefixtures("small_layout")
 AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
 READING = [
+    "job list",
     *("warehouse list", "warehouse show box"),
     "warehouse rollback box db.t --snapshot first --dry-run",
     *("access denied", "account list", "bucket list", "clock", "status"),
