@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 import click
@@ -11,6 +12,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -47,7 +49,10 @@ def scrub() -> None:
 )
 @_with_wait
 async def status(client: api.Client, *, wait: bool, is_json: bool) -> int:
-    await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
+    with suppress(
+        RequestError
+    ):  # This clears the entries of deleted objects, if the caller may list them.
+        await client.api("GET", "scrub/unrecoverable")
     found = await api.get(client, api.ScrubStatus, "scrub")
     if wait and found.state == "running":
         client.require_server("scrub", "scrub start --wait")

@@ -22,6 +22,7 @@ __all__ = ["explain", "locate", "search", "share", "status"]
 
 _SPACE_S: Final = 5.0
 _UNKNOWN: Final = {
+    "cluster": "Drives are shown by ID",
     "policy-warnings": "Stored policies were not checked",
     "tolerance": "The fault tolerance is unknown",
     "capacity": "The size of the data is unknown",
@@ -47,8 +48,8 @@ async def locate(
     if version_id is not None:
         parameters["version_id"] = version_id
     found = await api.get(client, api.Explanation, "explain", **parameters)
-    cluster = await api.get(client, api.Cluster, "cluster")
-    places = {drive.slot: drive.directory for drive in cluster.drives}
+    cluster = await _optional(client, api.Cluster, "cluster")
+    places = {drive.slot: drive.directory for drive in cluster.drives} if cluster else {}
     echo_response(found, _placement_lines(found, places), is_json=is_json)
 
 
@@ -107,7 +108,7 @@ async def status(client: api.Client, *, is_json: bool) -> int:
 
 
 async def _optional(client: api.Client, kind: type[api.T], path: str) -> api.T | None:
-    """Get a part of the status that may be missing."""
+    """Get a part of the output that may be missing."""
     try:
         return await api.get(client, kind, path)
     except RequestError as error:

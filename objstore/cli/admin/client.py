@@ -132,9 +132,9 @@ async def _connect(
         stopped = StartupError("no server uses the store", next_step=f"start it; {_STOPPED}")
         raise stopped if aws else _no_root_keys(settings)
     for keys in [aws] if aws else trial_credentials(has_target=has_target):
-        send = _over_http(served_at, is_verified=url is not None, ca_file=keys.ca_file)
-        client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
         try:
+            send = _over_http(served_at, is_verified=url is not None, ca_file=keys.ca_file)
+            client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
             arn = (await client("sts", "GetCallerIdentity")).findtext(".//Arn")
         except (OSError, http.client.HTTPException, RequestError, ValueError) as error:
             if aws:
@@ -150,8 +150,16 @@ async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
     """Return whether --data names a store other than the server's, such as a restored copy with the same root keys."""
     try:
         stores = {found.cluster_id for found in map(read_identity, dirs) if found is not None}
-        return bool(stores) and (await client.api("GET", "cluster"))["cluster_id"] not in stores
-    except (DriveUnavailable, RequestError):
+        if not stores or (server := await client.api("GET", "cluster"))["cluster_id"] not in stores:
+            return bool(stores)
+        # A copy keeps the store's ID. The paths of a server in a container may not be visible here.
+        paths = (
+            Path(one["directory"].removeprefix(one.get("node", "")).lstrip())
+            for one in server["drives"]
+        )
+        own = [one for one in paths if (found := read_identity(one)) and found.cluster_id in stores]
+        return bool(own) and not any(one.samefile(given) for one in own for given in dirs)
+    except (DriveUnavailable, RequestError, OSError):
         return False
 
 
@@ -181,7 +189,8 @@ def _no_root_keys(settings: Settings) -> StartupError:
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
         step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
     else:
-        where = "root credentials not found"
+        shown = ", ".join(map(str, settings.storage.dirs))
+        where = "root credentials not found" + (shown and f", and there is no store in {shown}")
         step = (
             "pass the data directories with --data (`--data data` after `make run`) or the server's settings file with "
             f"--config, or set {_KEYS_IN_ENVIRONMENT}. A running server also accepts the AWS_* variables or --profile"
@@ -298,7 +307,7 @@ class AdminClient:
         if status >= http.client.BAD_REQUEST:
             verb = "Create" if method == "PUT" and not query else method.title()
             action = f"{'objstore' if query == 'quota' else 's3'}:{verb}Bucket{query.title()}"
-            _document((status, response), action)
+            _document((status, response), action + " and s3:TagResource" * (b"<Tags>" in body))
         return response
 
     async def api(

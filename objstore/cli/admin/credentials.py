@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import configparser
 import os
+import re
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,6 +40,8 @@ def aws_credentials(profile: str | None) -> Credentials | None:
     pair = values["aws_access_key_id"], Secret(values["aws_secret_access_key"])
     url = variables.get("aws_endpoint_url_s3") or variables.get("aws_endpoint_url")
     token, ca_file = values.get("aws_session_token", ""), variables.get("aws_ca_bundle")
+    if not re.fullmatch("[!-~]+", pair[0] + token):
+        raise StartupError(f"the access key or session token from {source} has invalid characters")
     return Credentials(*pair, source, token, url or values.get("endpoint_url"), ca_file)
 
 

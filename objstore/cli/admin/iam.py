@@ -10,6 +10,7 @@ import click
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.errors import RequestError
 from objstore.cli.options import hidden_alias, option_group
 from objstore.cli.output import echo, echo_json, echo_response
 
@@ -128,7 +129,10 @@ async def add_user(
             )
         await create_key(client, name, chosen, is_json=is_json)
     except Exception:
-        await _delete_user(client, name)  # all or nothing, so that the corrected command works
+        try:
+            await _delete_user(client, name)  # all or nothing, so that the corrected command works
+        except RequestError as error:
+            echo(f"The incomplete user {name} could not be removed: {error}", err=True)
         raise
 
 

@@ -1,7 +1,7 @@
 """The user and the keys of `warehouse add`.
 
-The secret key is derived from the root secret key and a random access key, so a repeated command prints the same pair without
-storing it. A key that was removed or deactivated never returns.
+The secret key is derived from the caller's secret key and a random access key, so a repeated command prints the same pair
+without storing it. A key that was removed or deactivated never returns.
 """
 
 from __future__ import annotations

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
+import shutil
 
 import anyio
 import boto3
@@ -14,6 +16,7 @@ from objstore.cli.main import cli
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
 from objstore.server.node import open_node
+from objstore.storage.layout import IDENTITY_NAME
 
 
 @pytest.fixture
@@ -114,3 +117,19 @@ def test_the_keys_in_the_data_directory_of_make_run_are_found(run, http_server, 
     )
     assert run("account list", **address).return_value == 0
     assert "--data data" in run("account list").stderr
+
+
+def test_a_copy_of_a_store_is_not_mistaken_for_the_running_original(
+    run, http_server, tmp_path, name
+):
+    env = {
+        "OBJSTORE_ADDRESS": http_server.endpoint_url.removeprefix("http://"),
+        "OBJSTORE_ROOT_ACCESS_KEY": http_server.access_key,
+        "OBJSTORE_ROOT_SECRET_KEY": http_server.secret_key,
+    }
+    (tmp_path / "link").symlink_to(http_server.directories[0])
+    (tmp_path / "copy").mkdir()
+    with open(shutil.copy(tmp_path / "link" / IDENTITY_NAME, tmp_path / "copy")) as served:
+        fcntl.flock(served, fcntl.LOCK_EX)
+        assert "pass its endpoint" in run(f"bucket add {name} --data copy", **env).stderr
+    assert run(f"bucket add {name} --data link", **env).return_value == 0
