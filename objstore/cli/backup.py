@@ -208,6 +208,7 @@ def backup(
         click.echo(
             f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
         )
+        _explain_no_shards(made.manifest.shards)
         _describe_verification(made.manifest)
         _describe_moment(made.manifest)
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
@@ -291,6 +292,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         click.echo(
             f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
         )
+        _explain_no_shards(made.shards)
         if made.manifest.is_cluster:
             click.echo(_NEW_CLUSTER)
             if len(dirs) > 1:
@@ -306,6 +308,13 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         _report("objects that were not in the backup", made.manifest.unreadable, _MISSING_STEP),
         _report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
+
+
+def _explain_no_shards(shards: int) -> None:
+    if not shards and sys.stderr.isatty():
+        click.echo(
+            "Small objects have no shards. They are in the catalog, which is included.", err=True
+        )
 
 
 def _describe_verification(manifest: BackupManifest) -> None:

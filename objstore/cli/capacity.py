@@ -26,6 +26,7 @@ _DRIVES: Final = re.compile(r"(?:([0-9]{1,4})\s*x)?(.{0,40})", re.IGNORECASE | r
 _HELP: Final = """Plan a store: show the usable capacity and the survived losses of each choice of `objstore-node tolerance`.
 
 No server is needed. One node is a standalone server. The capacity is for objects above 512 KiB, until one drive is full.
+"Data survives" is about object data. The metadata survives the loss of one node, or of two with tolerance 2.
 
 \b
 Examples:

@@ -6,6 +6,7 @@ printed as a plain message with a next step, without a traceback, and gives exit
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import sys
@@ -191,6 +192,11 @@ def run_command(command: click.Command) -> NoReturn:
         code = 130
     except StartupError as error:
         code = print_startup_error(error, "objstore-node cannot start:")
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise
+        click.echo(f"Error: {error.strerror}", err=True)
+        os._exit(1)  # Python would try to write the output again.
     sys.exit(code if isinstance(code, int) else 0)
 
 

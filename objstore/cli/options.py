@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from copy import copy
 from pathlib import Path
@@ -67,6 +68,8 @@ def duration(low_s: float = 0, high_s: float = math.inf, *, is_whole: bool = Fal
                 else f"at least {format_duration(low_s)}"
             )
             raise ValueError(f"is out of range: the duration must be {limit}")
+        if is_whole and re.search("M(?![Ss]|in|IN)", text):
+            raise ValueError("is ambiguous: use m for minutes, or d for days")
         if is_whole and not seconds.is_integer():
             raise ValueError("is not a whole number of seconds")
         return int(seconds) if is_whole else seconds

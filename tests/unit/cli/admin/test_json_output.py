@@ -112,3 +112,11 @@ def test_quotas_are_numbers(read, http_server, name):
         one["access_keys"] for one in read("account list")["accounts"] if one["name"] == name
     ] == [[key["access_key"]]]
     assert read(f"account quota {name} --objects 0")["objects_max"] == 0
+
+
+@pytest.mark.parametrize("text", ["7", "1M", "0.5s"])
+def test_an_ambiguous_window_does_not_shorten_it(command, read, name, text):
+    read(f"bucket add {name}")
+    assert read(f"pitr window {name} 1w1.5h")["seconds"] == 7 * 86_400 + 5400
+    assert command(f"pitr window {name} {text}").return_value is None
+    assert read(f"pitr window {name}")["seconds"] == 7 * 86_400 + 5400
