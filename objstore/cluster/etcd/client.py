@@ -12,7 +12,7 @@ Guarantees
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 from objstore.cluster.etcd.messages import (
@@ -71,25 +71,6 @@ class EtcdClient:
         """Forget the etcd cluster ID seen so far, so that a replacement etcd is accepted, and try another server first."""
         self._servers.reset()
         self._servers.demote(self._servers.by_preference()[0])
-
-    async def check_servers(self) -> Sequence[str]:
-        """Check the version and cluster ID of every etcd server, and return the URLs of those that do not respond.
-
-        Raises `ControlStoreUnfit` if any server fails the check. Servers that this client never uses matter too, because they
-        still vote in etcd.
-        """
-        silent: list[str] = []
-        for endpoint in self._servers.by_preference():
-            self._servers.forget(endpoint)
-            try:
-                async with asyncio.timeout(self._settings.attempt_s):
-                    connection = await self._servers.connect(endpoint)
-            except OSError:
-                silent.append(endpoint.url)
-            else:
-                async with self._servers.using(connection):
-                    continue
-        return silent
 
     async def read(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
         """Send a read, failing over between servers. Raises `Unavailable` or `HistoryForgotten`."""

@@ -65,13 +65,6 @@ class EtcdControlStore:
         """Accept the next etcd cluster that responds, whatever its ID. Call this after a recovery has replaced etcd."""
         self._client.forget_servers()
 
-    async def check_servers(self) -> Sequence[str]:
-        """Check each etcd server's version and cluster ID, and return the servers that were unreachable.
-
-        Raises `ControlStoreUnfit` if a server has an unsupported version or belongs to another etcd cluster.
-        """
-        return await self._client.check_servers()
-
     # --- ControlStore
 
     generation = 0

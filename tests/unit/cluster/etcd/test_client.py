@@ -158,23 +158,6 @@ def test_etcd_server_with_an_unsupported_version_gets_no_reads_or_writes():
     assert {path for path, _ in bad.asked} == {"version"}
 
 
-def test_startup_checks_the_version_of_every_etcd_server():
-    """An unfit member takes part in every quorum. An offline one does not prevent the start."""
-    good, away = Script(), Script(version=HANG)
-    bad = Script(version={"etcdserver": "3.5.0"})
-
-    async def scenario():
-        async with opened(good, away) as store:
-            (silent,) = await store.check_servers()
-            assert silent.startswith("http://127.0.0.1:")
-            assert await store.revision() == 5
-        async with opened(good, away, bad) as store:
-            with pytest.raises(ControlStoreUnfit, match=r"3\.5\.0"):
-                await store.check_servers()
-
-    asyncio.run(scenario())
-
-
 def test_etcd_server_compatibility_is_checked_again_after_a_reconnect():
     """It may have been downgraded during the restart."""
     script = Script()
