@@ -56,6 +56,7 @@ IRREVERSIBLE = {
         "account remove",
         "account remove-key",
         "bucket remove",
+        "job resume",
         "key remove",
         "policy remove",
         "user remove",

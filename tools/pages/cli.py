@@ -27,9 +27,11 @@ This page describes every `objstore-node` command; `objstore-node COMMAND --help
   notes and errors go to standard error. Invalid arguments give exit code 2.
 - **Quantities.** Durations and sizes are written as in the [settings](settings.md), such as `1h30m` and `10GiB`.
 - **Confirmation.** A command with `--yes` can do something irreversible, and asks first on a terminal. If you decline,
-  it exits with 2. It never asks without a terminal, or in a script that you start from one.
+  it exits with 2. It never asks without a terminal, or in a script that you start from one. Only `master-key protect`
+  needs `--yes` in a script.
 - **Connection.** Admin commands use the root keys if they find them, and otherwise the `AWS_*` variables; see the
-  [admin API](administration.md). With the root keys, they also work on a stopped store. `cluster` commands use a node's peer port.
+  [admin API](administration.md). With the root keys, they also work on a stopped store.
+  `cluster` commands use a node's peer port.
 """
 _SERVERS: Final = frozenset({"serve", "server"})
 """Their options are the settings, which have their own page."""

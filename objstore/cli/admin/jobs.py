@@ -11,6 +11,7 @@ import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.healing import work_text
 from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo_response
@@ -80,7 +81,11 @@ def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]
 @click.argument(
     "kinds", metavar="KIND...", nargs=-1, required=True, type=click.Choice([*_KINDS, "all"])
 )
+@yes_option
 async def resume_jobs(client: api.Client, kinds: tuple[str, ...], *, is_json: bool) -> None:
+    confirm(
+        "Resumed jobs can delete objects, and send changes to the targets of the original store."
+    )
     response = await client.api("POST", "resume", {"kinds": _KINDS if "all" in kinds else kinds})
     paused = ", ".join(response["paused"])
     line = f"Still paused: {paused}" if paused else "No jobs are paused."
