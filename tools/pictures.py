@@ -37,12 +37,12 @@ WIDTH = 1280
 Picture = tuple[str, str, str, str, int]
 """File name, color scheme, route, a text that appears when the page is ready, and height."""
 OF_A_STORE: tuple[Picture, ...] = (
-    ("console-overview.png", "light", "#/overview", "No issues found.", 900),
+    ("console-overview.png", "light", "#/overview", "Raw capacity", 900),
     ("console-objects.png", "light", "#/browse/photos", "hills.png", 800),
     ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites", 800),
 )
 OF_A_CLUSTER: tuple[Picture, ...] = (
-    ("console-nodes.png", "dark", "#/cluster", "3 of 3 nodes online.", 800),
+    ("console-nodes.png", "dark", "#/cluster", "No data loss", 920),
 )
 DRIVES = 6
 DATASETS = (
@@ -133,6 +133,7 @@ def take(browser: Any, server: S3Server, address: str, picture: Picture) -> None
     page.get_by_label("Secret key").fill(server.secret_key)
     page.get_by_role("button", name="Sign in").click()
     page.get_by_text(text, exact=True).wait_for()
+    page.locator("[aria-busy=true]").first.wait_for(state="detached")
     page.mouse.move(0, 0)
     page.wait_for_load_state("networkidle")
     page.screenshot(path=IMAGES / name)
