@@ -72,7 +72,4 @@ def require(principal: AdminPrincipal, action: str) -> None:
     is_allowed = may(principal, action)
     audit.note_access(action, "*", is_allowed=is_allowed)
     if not is_allowed:
-        is_foreign = action.startswith(
-            "objstore:"
-        ) and principal.caller.principal.account != account_named(ROOT)
-        raise denial(action, " Only the root account and its users can have it." * is_foreign)
+        raise denial(action)

@@ -143,13 +143,10 @@ def client_headers(scope: Scope) -> list[tuple[bytes, bytes]]:
     return [pair for pair in scope["headers"] if pair[0] in {b"referer", b"user-agent"}]
 
 
-def denial(action: str, note: str = "") -> ConsoleError:
+def denial(action: str) -> ConsoleError:
     """Return the response for a missing permission."""
     return ConsoleError(
-        403,
-        "AccessDenied",
-        f"Access denied: you need the {action} permission.{note}",
-        action=action,
+        403, "AccessDenied", f"Access denied: you need the {action} permission.", action=action
     )
 
 

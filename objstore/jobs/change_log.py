@@ -114,7 +114,7 @@ class ChangeLogJob(Job):
     async def status(self) -> JobStatus | None:
         """Read the stored cursors, because no task follows those of a paused consumer or a stopped store."""
         paused, pages = await self._parts.pauses.current(), await self._parts.catalog.change_logs()
-        parts = {
+        parts: dict[str, JobStatus] = {
             kind: JobStatus(is_paused=True) for kind in _PAUSE_KINDS.values() if kind in paused
         }
         found = JobStatus(left=0, error=self._error, parts=parts)
