@@ -46,12 +46,12 @@ OF_A_CLUSTER: tuple[Picture, ...] = (
 )
 DRIVES = 6
 DATASETS = (
-    ("db-backups", "postgres/base-{:04}.tar.zst", 96 * MIB, 60),
-    ("ml-models", "checkpoints/step-{:05}.safetensors", 64 * MIB, 40),
-    ("analytics", "events/part-{:05}.parquet", 12 * MIB, 180),
-    ("build-cache", "objects/{:06}.bin", 600 * KIB, 240),
+    ("db-backups", "postgres/base-{:04}.tar.zst", 96 * MIB, 6),
+    ("ml-models", "checkpoints/step-{:05}.safetensors", 64 * MIB, 6),
+    ("analytics", "events/part-{:05}.parquet", 4 * MIB, 90),
+    ("build-cache", "objects/{:06}.bin", 600 * KIB, 420),
 )
-"""Bucket, key pattern, object size and count. All but the first object of a bucket are copies, which share its data."""
+"""Bucket, key pattern, object size and count."""
 SAMPLE_S, TRAFFIC_S = 3, 66
 FAST_HISTORY = {
     "objstore.jobs.metrics_history.History.interval_s": SAMPLE_S,
@@ -144,10 +144,9 @@ def store_datasets(server: S3Server) -> None:
     s3 = server.client()
     for bucket, pattern, size, count in DATASETS:
         s3.create_bucket(Bucket=bucket)
-        s3.put_object(Bucket=bucket, Key=pattern.format(0), Body=os.urandom(size))
-        source = f"{bucket}/{pattern.format(0)}"
-        for number in range(1, count):
-            s3.copy_object(Bucket=bucket, Key=pattern.format(number), CopySource=source)
+        body = os.urandom(size)
+        for number in range(count):
+            s3.put_object(Bucket=bucket, Key=pattern.format(number), Body=body)
     admin(server, "buckets/analytics/snapshots", {"name": "before-backfill"})
 
 

@@ -375,7 +375,7 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
 @click.option(
     "--timeout",
     "timeout_s",
-    type=duration(0.001),
+    type=duration(1e-9),
     default=3.0,
     help="Time limit for the response.  [default: 3s]",
 )

@@ -94,6 +94,8 @@ async def administration(
         access = replace(settings.access, **MinioVariables(os.environ).root_keys())
         settings, keys = replace(settings, access=access), stored_root_keys(access, ())
     if keys is None:
+        if dirs and url is None:
+            _require_store(settings)
         yield await _connect(settings, url, config, aws_credentials(profile))
         return
     served_at = url or own_url(os.environ, config)
@@ -140,7 +142,7 @@ async def _connect(
             if aws:
                 raise _connection_error(served_at, error, aws.source) from error
             continue
-        if url or not await _is_other_store(client, settings.storage.dirs):
+        if url or config or not await _is_other_store(client, settings.storage.dirs):
             client.identity = f"{arn} ({keys.access_key} from {keys.source})"
             return client
     raise _no_root_keys(settings)
@@ -159,7 +161,14 @@ async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
         )
         own = [one for one in paths if (found := read_identity(one)) and found.cluster_id in stores]
         return bool(own) and not any(one.samefile(given) for one in own for given in dirs)
-    except (DriveUnavailable, RequestError, OSError):
+    except RequestError as error:
+        if error.code == "AccessDenied":
+            raise StartupError(
+                "these keys may not ask which store the server has",
+                next_step="pass its endpoint with --url",
+            ) from error
+        return False
+    except (DriveUnavailable, OSError):
         return False
 
 
@@ -207,7 +216,7 @@ def _require_store(settings: Settings) -> None:
     if not _is_store(settings):
         shown = ", ".join(map(str, settings.storage.dirs))
         raise StartupError(
-            f"no server responds, and there is no store in {shown}",
+            f"there is no store in {shown}",
             next_step="pass the data directories with --data, or the server's endpoint with --url",
         )
 
@@ -242,6 +251,7 @@ class AdminClient:
     ) -> None:
         """Share links are created for `host`, the host that admin API requests name."""
         self._keys = keys
+        self.access_key = keys.access_key
         self._send = send
         self._host = host
         self._start_job = start_job

@@ -181,16 +181,34 @@ async def remove_user(client: AdminClient, name: str) -> None:
 
 
 async def _delete_user(client: AdminClient, name: str) -> None:
-    for listing, element, action, parameter in (
-        ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
-        ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
-        ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
-        ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
-    ):
-        for member in await client.members(listing, element, UserName=name):
-            value = member.findtext(parameter) or member.text or ""
-            await client("iam", action, UserName=name, **{parameter: value})
-    await client("iam", "DeleteUser", UserName=name)
+    """Delete a user and what it holds. The first attempt shows a missing permission before anything is lost."""
+    try:
+        await client("iam", "DeleteUser", UserName=name)
+    except RequestError as error:
+        if error.code != "DeleteConflict":
+            raise
+    else:
+        return
+    steps = [
+        (action, {parameter: member.findtext(parameter) or member.text or ""})
+        for listing, element, action, parameter in (
+            ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
+            ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
+            ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
+            ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
+        )
+        for member in await client.members(listing, element, UserName=name)
+    ]
+    if any(parameters.get("AccessKeyId") == client.access_key for _, parameters in steps):
+        raise RequestError("DeleteConflict", "A user cannot remove itself. Use other credentials.")
+    for done, (action, parameters) in enumerate([*steps, ("DeleteUser", {})]):
+        try:
+            await client("iam", action, UserName=name, **parameters)
+        except RequestError as error:
+            note = (
+                " The user is partly removed: correct this, and repeat the command." if done else ""
+            )
+            raise RequestError(error.code, f"{error}{note}") from error
 
 
 @admin_command(
@@ -253,7 +271,7 @@ _inline_option: Final = click.option(
 @admin_command(
     policy,
     "show",
-    "Print a policy's JSON document.",
+    "Print a policy's JSON document.\n\nAn inline policy, such as `bucket-access` from `user add --bucket`, needs --user.",
     "  objstore-node policy show readonly\n  objstore-node policy show bucket-access --user app",
     reads=True,
 )
@@ -350,7 +368,7 @@ async def attach_policy(client: AdminClient, /, **given: Any) -> None:
 @admin_command(
     policy,
     "detach",
-    "Detach a policy from a user.",
+    "Detach a policy from a user.\n\nFor an inline policy, use `policy remove POLICY --user USER`.",
     "  objstore-node policy detach readonly --user backup",
 )
 @_attachment

@@ -75,7 +75,8 @@ def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]
     "resume",
     "Resume the jobs that are paused in a restored backup.\n\n"
     "KIND is lifecycle, replication, notifications or all. Overdue lifecycle actions then delete objects, and waiting changes "
-    "go to the targets of the original store. `lifecycle preview` and `target list` show what to expect.",
+    "go to the targets of the original store. `lifecycle preview` and `target list` show what to expect.\n\n"
+    "For a paused scrub or rebalance, use `scrub resume` or `cluster resume`.",
     "  objstore-node job resume all\n  objstore-node job resume notifications replication",
 )
 @click.argument(

@@ -35,7 +35,7 @@ _READING: Final = (
 )
 _WRITING: Final = (
     *("s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject", "s3:AbortMultipartUpload"),
-    *("s3:ListMultipartUploadParts", "s3:ListBucketMultipartUploads"),
+    *("s3:DeleteObjectTagging", "s3:ListMultipartUploadParts", "s3:ListBucketMultipartUploads"),
 )
 _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
@@ -79,8 +79,18 @@ def bucket_access(buckets: Sequence[str], *, may_write: bool) -> str:
             raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
     actions = _READING + _WRITING if may_write else _READING
     resources = [f"arn:aws:s3:::{name}{keys}" for name in buckets for keys in ("", "/*")]
-    statement = {"Effect": "Allow", "Action": actions, "Resource": resources}
-    return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
+    statements: list[object] = [{"Effect": "Allow", "Action": actions, "Resource": resources}]
+    if may_write:  # Many clients send one of these ACLs with every upload.
+        private = {"StringEquals": {"s3:x-amz-acl": ["private", "bucket-owner-full-control"]}}
+        statements.append(
+            {
+                "Effect": "Allow",
+                "Action": "s3:PutObjectAcl",
+                "Resource": resources[1::2],
+                "Condition": private,
+            }
+        )
+    return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
 
 
 async def attached_policies(client: AdminClient, user: str) -> list[str]:

@@ -276,7 +276,7 @@ def secret(*, is_json: bool) -> None:
 @click.option(
     "--strict",
     is_flag=True,
-    help="Also exit with 1 if objects are unrecoverable, as `status` does.",
+    help="Also exit with 1 for unrecoverable objects, offline drives and other problems, as `status` does.",
 )
 @_on_node("objstore-node cluster status cannot reach a node:")
 def status(target: _Node, *, is_json: bool, strict: bool) -> int:
@@ -287,7 +287,7 @@ def status(target: _Node, *, is_json: bool, strict: bool) -> int:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
         echo(line)
-    return 0 if found.is_healthy() and not (strict and found.loss) else 1
+    return 0 if found.is_healthy() and not (strict and found.has_problems()) else 1
 
 
 @cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")
@@ -335,6 +335,8 @@ def _change(target: _Node, *, is_json: bool, **request: str | int) -> int:
     is_proposal = bool(request.get("is_trial") and (request.get("add") or request.get("drain")))
     for line in [text] if is_json else plan_lines(outlook, is_proposal=is_proposal):
         click.echo(line)
+    if not is_json and outlook.is_in_place and not outlook.pace:
+        click.echo("The next rebalance waits for `objstore-node cluster resume`.", err=True)
     return 0
 
 

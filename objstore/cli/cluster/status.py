@@ -74,6 +74,12 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         is_blocked = any(problem.is_blocking for problem in self.problems)
         return not is_blocked and all(view.state in {"self", "alive"} for view in self.nodes)
 
+    def has_problems(self) -> bool:
+        is_losing = (
+            self.fault_tolerance is not None and self.fault_tolerance.no_data_loss.drives.count < 0
+        )
+        return bool(self.problems or self.loss or is_losing)
+
     def json(self) -> str:
         return msgspec.json.format(msgspec.json.encode(self), indent=2).decode()
 

@@ -133,3 +133,32 @@ def test_a_copy_of_a_store_is_not_mistaken_for_the_running_original(
         fcntl.flock(served, fcntl.LOCK_EX)
         assert "pass its endpoint" in run(f"bucket add {name} --data copy", **env).stderr
     assert run(f"bucket add {name} --data link", **env).return_value == 0
+
+
+def test_a_mistyped_directory_does_not_select_the_default_server(reader, run, http_server):
+    local = {"OBJSTORE_ADDRESS": http_server.endpoint_url.removeprefix("http://")}
+    failed = run("bucket list --data typo", **reader, **local)
+    assert (failed.return_value, "there is no store in typo" in failed.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(
+    ("denied", "target"),
+    [("iam:DeleteUser", "other"), ("iam:ListUserPolicies", "other"), ("s3:*", "self")],
+)
+def test_a_removal_that_cannot_finish_leaves_the_user_whole(
+    reader, run, http_server, name, denied, target
+):
+    iam = boto3.client("iam", **http_server.client_arguments())
+    rules = [
+        {"Effect": effect, "Action": action, "Resource": "*"}
+        for effect, action in (("Allow", "iam:*"), ("Deny", denied))
+    ]
+    iam.put_user_policy(
+        UserName=name, PolicyName="list", PolicyDocument=json.dumps({"Statement": rules})
+    )
+    user = name if target == "self" else f"{name}-other"
+    if target == "other":
+        assert run(f"user add {user} --bucket box", **reader).return_value == 0
+    assert run(f"user remove {user}", **reader).return_value == 1
+    assert len(iam.list_access_keys(UserName=user)["AccessKeyMetadata"]) == 1
+    assert len(iam.list_user_policies(UserName=user)["PolicyNames"]) == 1

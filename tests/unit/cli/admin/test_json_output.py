@@ -36,12 +36,13 @@ def test_a_key_for_one_bucket_reaches_only_its_objects(read, http_server, name):
         assert read(f"bucket add {bucket}") == {"ok": True}
     writer = client_of(http_server, read(f"user add {name} --bucket {name}"))
     reader = client_of(http_server, read(f"user add {name}-ro --bucket {name} --read-only"))
-    writer.put_object(Bucket=name, Key="k", Body=b"text")
+    writer.put_object(Bucket=name, Key="k", Body=b"text", ACL="bucket-owner-full-control")
     assert reader.get_object(Bucket=name, Key="k")["Body"].read() == b"text"
     assert reader.list_objects_v2(Bucket=name)["KeyCount"] == 1
     for denied in (
         lambda: reader.delete_object(Bucket=name, Key="k"),
         lambda: writer.delete_object(Bucket=name, Key="k", VersionId="null"),
+        lambda: writer.put_object(Bucket=name, Key="k", ACL="public-read"),
         lambda: writer.delete_bucket_policy(Bucket=name),
         lambda: writer.put_object(Bucket=f"{name}-other", Key="k"),
     ):

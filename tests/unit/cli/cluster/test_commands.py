@@ -5,6 +5,7 @@ from __future__ import annotations
 import stat
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -12,8 +13,10 @@ from click.testing import CliRunner
 
 from objstore.cli.cluster import changes as changing
 from objstore.cli.cluster.commands import cluster
+from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.peers.secret import read_secrets
 from objstore.membership.changes import ChangeRequest
+from objstore.membership.diagnosis import Problem
 
 
 def test_secret_command_makes_its_output_file_readable_only_by_the_owner(tmp_path) -> None:
@@ -60,3 +63,28 @@ def test_each_subcommand_sends_the_change_request_that_matches_its_arguments(
     assert (done.exit_code, done.output) == (0, "{}\n")
     assert asked == [("a:1", wish)]
     assert msgspec.convert(wish, ChangeRequest)
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 50), (10, 10)])
+def test_resume_changes_only_the_throttle_of_a_paused_rebalance(monkeypatch, before, after) -> None:
+    requests = []
+
+    def ask(_given, _environ, _config, request):
+        requests.append(request)
+        return "{}", SimpleNamespace(pace=before)
+
+    monkeypatch.setattr(changing, "ask_for_change", ask)
+    assert CliRunner().invoke(cluster, ["resume", "--json"]).exit_code == 0
+    assert requests == [{"is_trial": True}, {"pace": after}]
+
+
+@pytest.mark.parametrize(
+    ("name", "codes"), [(None, [0, 0]), ("scrub", [0, 1]), ("directories", [0, 1])]
+)
+def test_only_a_strict_status_fails_for_warnings(monkeypatch, name, codes) -> None:
+    found = ClusterStatus(nodes=[], problems=[Problem(name=name, text="cause")] if name else [])
+    monkeypatch.setattr("objstore.cli.cluster.status.ask_for_status", lambda *_: found)
+    lines = (["status", "--json"], ["status", "--json", "--strict"])
+    assert [
+        CliRunner().invoke(cluster, line, standalone_mode=False).return_value for line in lines
+    ] == codes
