@@ -31,6 +31,7 @@ __all__ = [
     "supervised",
     "supervised_thread",
     "until_tick",
+    "wait_for_event",
 ]
 
 T = TypeVar("T")
@@ -62,6 +63,15 @@ def until_tick(period_s: float) -> float:
     """
     now_s = asyncio.get_running_loop().time()
     return period_s - (now_s + _TIMER_ERROR_S) % period_s + _TIMER_ERROR_S if period_s else 0.0
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
+    """Wait until `event` is set, for at most `timeout_s` unless that is None. Return False after a timeout."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await event.wait()
+    except TimeoutError:
+        return False
 
 
 @dataclass(eq=False)

@@ -25,6 +25,7 @@ from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
 from objstore.outbound.errors import OutboundError
+from objstore.tasks import wait_for_event
 
 __all__ = [
     "ChangeBatch",
@@ -190,9 +191,7 @@ class ConsumerTask:
             if has_more or self._again_s == 0:
                 await asyncio.sleep(0)
                 continue
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._again_s):
-                    await self.wake.wait()
+            await wait_for_event(self.wake, self._again_s)
             # All tasks linger until the same tick, and their reads share one turn of the read thread.
             linger_s = self.consumer.linger_s
             await asyncio.sleep(max(0, (started_s // linger_s + 1) * linger_s - loop.time()))

@@ -31,6 +31,7 @@ from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
+from objstore.tasks import wait_for_event
 
 __all__ = ["ChangeLogJob", "ChangeLogParts"]
 
@@ -100,10 +101,7 @@ class ChangeLogJob(Job):
                     self._poll_now.clear()
                     await self._poll(group)
                     await asyncio.sleep(_REFRESH_GAP_S)
-                    try:
-                        async with asyncio.timeout(self._poll_s):
-                            await self._poll_now.wait()
-                    except TimeoutError:
+                    if not await wait_for_event(self._poll_now, self._poll_s):
                         self._probed.clear()
         finally:
             listeners.remove(self._on_commits)

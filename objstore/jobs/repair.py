@@ -29,6 +29,7 @@ from objstore.replication.locations import located
 from objstore.replication.store import DataStore
 from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.service.ports import Ids
+from objstore.tasks import wait_for_event
 
 __all__ = ["MoveGuard", "Repairer", "survives"]
 
@@ -179,12 +180,7 @@ class Repairer(Job):
 
     async def wait_for_work(self) -> None:
         """Wait for a damage report, for at most 5 seconds."""
-        waited_s = 0.0
-        try:
-            async with asyncio.timeout(_IDLE_S):
-                await self._wake.wait()
-        except TimeoutError:
-            waited_s = _IDLE_S
+        waited_s = 0.0 if await wait_for_event(self._wake, _IDLE_S) else _IDLE_S
         self._wake = asyncio.Event()
         if self._data is not None:
             self._rounds.rest(waited_s, self._data.lives())

@@ -42,6 +42,7 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.replication.goals import founding_item
 from objstore.rpc.method import TEXT, Method
+from objstore.tasks import wait_for_event
 
 __all__ = [
     "KNOWN",
@@ -155,10 +156,7 @@ async def begin_cluster(
             with suppress(Unavailable):  # a recovery is refilling etcd
                 await bootstrap_cluster(RetryingControlStore(control), founder)
         await asyncio.sleep(_LOOK_S)
-    try:
-        async with asyncio.timeout(_RETRY_TIMEOUT_S):
-            await control.loaded.wait()
-    except TimeoutError:
+    if not await wait_for_event(control.loaded, _RETRY_TIMEOUT_S):
         _log.warning("cluster_not_joined", cause=awaited(control.cluster, cluster))
         await control.loaded.wait()
     _log.info("cluster_joined", cluster=control.cluster)

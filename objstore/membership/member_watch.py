@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from random import Random
 from typing import Final
 
@@ -13,7 +12,7 @@ from objstore.cluster.nodes import NODES, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.model.errors import Unavailable
-from objstore.tasks import background, until_tick
+from objstore.tasks import background, until_tick, wait_for_event
 
 __all__ = ["MemberWatch"]
 
@@ -40,9 +39,7 @@ class MemberWatch:
         view = ControlView(self._control, NODES, jitter=jitter, on_change=lambda _: changed.set())
         async with background(view.follow):
             while True:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(until_tick(_REFRESH_S)):
-                        await changed.wait()
+                await wait_for_event(changed, until_tick(_REFRESH_S))
                 is_changed = changed.is_set()
                 changed.clear()
                 try:

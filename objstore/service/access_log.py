@@ -35,7 +35,7 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.delivery import LOGGING_SERVICE, Delivery, DeliveryAuthorizer, Route, cause_of
 from objstore.service.ports import Call, SetConfiguration
 from objstore.service.registry import BucketRegistry, configuration_prefix
-from objstore.tasks import supervised
+from objstore.tasks import supervised, wait_for_event
 
 __all__ = ["AccessLogBuffer", "AccessLogTargets", "DeliveryFailure"]
 
@@ -212,8 +212,7 @@ class AccessLogBuffer:
                 finally:
                     self._is_closing = True
                     self._wake.set()
-                    with suppress(TimeoutError):
-                        await asyncio.wait_for(closed.wait(), _SHUTDOWN_S)
+                    await wait_for_event(closed, _SHUTDOWN_S)
         finally:
             while self._groups:
                 self._drop(self._groups.popitem()[1], "the server is stopping")

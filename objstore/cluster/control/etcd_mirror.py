@@ -58,6 +58,7 @@ from objstore.model.errors import (
     StorageFull,
     Unavailable,
 )
+from objstore.tasks import wait_for_event
 
 __all__ = ["ControlSource", "EtcdMirror", "Relay"]
 
@@ -366,9 +367,7 @@ class EtcdMirror:
         """If the mirror is not connected to etcd, wait for the next connection attempt to end."""
         if self._link is Link.DETACHED:
             self._retry_now.set()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CONNECT_WAIT_S):
-                    await self._attempted.wait()
+            await wait_for_event(self._attempted, CONNECT_WAIT_S)
 
     async def _write(self, call: EtcdCall) -> int | None:
         key, expected, held = call.key, call.expected_revision, call.while_held
@@ -531,9 +530,7 @@ class EtcdMirror:
                 self._detach()
             delay_s, self._delay_s = self._delay_s, min(2 * self._delay_s, RETRY_MAX_S)
             await asyncio.sleep(RETRY_MIN_S * self._jitter.uniform(0.5, 1.0))
-            with suppress(TimeoutError):
-                async with asyncio.timeout((delay_s - RETRY_MIN_S) * self._jitter.random()):
-                    await self._retry_now.wait()
+            await wait_for_event(self._retry_now, (delay_s - RETRY_MIN_S) * self._jitter.random())
 
     async def _connect(self) -> bool:
         """Connect to etcd and copy its items into the mirror.

@@ -67,7 +67,7 @@ from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.stored_state import StoredMember, StoredState, read_state
 from objstore.cluster.etcd.version_check import founding_problem, running_versions, version_problem
 from objstore.model.errors import ControlStoreUnfit, ObjstoreError, Unavailable
-from objstore.tasks import background
+from objstore.tasks import background, wait_for_event
 
 __all__ = ["KnownCluster", "LocalMember", "Reports"]
 
@@ -200,9 +200,7 @@ class LocalMember:
                 self._warn("etcd_has_no_drive", str(error))
             finally:
                 self._is_joining = False
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._retry_s * random.uniform(0.5, 1.0)):  # noqa: S311 - jitter
-                    await self._woken.wait()
+            await wait_for_event(self._woken, self._retry_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
     async def _explain(self, error: ObjstoreError) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import structlog
@@ -17,7 +16,7 @@ from objstore.cluster.failure_detector import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import NodeId
-from objstore.tasks import until_tick
+from objstore.tasks import until_tick, wait_for_event
 
 __all__ = ["LivenessMonitor"]
 
@@ -66,9 +65,7 @@ class LivenessMonitor:
             self._wakeup.clear()
             pause_s = self._pause_s()
             planned = self._clock.monotonic_s() + pause_s
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._wakeup.wait()
+            await wait_for_event(self._wakeup, pause_s)
             lag_ms = (self._clock.monotonic_s() - planned) * 1000
             self._detector.loop_lag(self._now(), max(0.0, lag_ms))
             for transition in self._detector.handle_timer(self._now()):

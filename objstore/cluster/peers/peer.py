@@ -6,7 +6,6 @@ import asyncio
 import random
 import socket
 from collections.abc import Awaitable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -25,7 +24,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import Method
-from objstore.tasks import until_tick
+from objstore.tasks import until_tick, wait_for_event
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
@@ -192,9 +191,7 @@ class Peer:
 
     async def _pause(self, pause_s: float) -> None:
         """Sleep before redialing, but wake early if the peer connects to this node."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(pause_s * random.uniform(0.8, 1.2)):  # noqa: S311 - jitter
-                await self._redial.wait()
+        await wait_for_event(self._redial, pause_s * random.uniform(0.8, 1.2))  # noqa: S311 - jitter
 
     # --- connection events
 
@@ -216,9 +213,7 @@ class Peer:
             self._liveness.record_heartbeat(self.node_id, took_s * 1000)
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(until_tick(_BEAT_S) if took_s < _BEAT_S else 0):
-                    await connection.closed.wait()
+            await wait_for_event(connection.closed, until_tick(_BEAT_S) if took_s < _BEAT_S else 0)
 
     def _on_connected(self, handshake: Handshake) -> None:
         if self.node_id != handshake.node_id:

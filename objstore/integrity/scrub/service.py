@@ -26,6 +26,7 @@ from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge, Totals
 from objstore.rpc.router import Router
 from objstore.service.lost_data import LISTED, NEW
+from objstore.tasks import wait_for_event
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
@@ -179,12 +180,6 @@ class Scrub:
         return self.parts.metrics.totals()
 
 
-async def _wait(event: asyncio.Event, seconds: float) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await event.wait()
-
-
 class _Scrubber(Job):
     """Starts scheduled passes, and runs the current one."""
 
@@ -209,7 +204,7 @@ class _Scrubber(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        await _wait(self._scrub.wake, self.interval_s)
+        await wait_for_event(self._scrub.wake, self.interval_s)
 
     async def status(self) -> JobStatus | None:
         # A rebuild that has just ended may have added to the list.
@@ -258,7 +253,7 @@ class _DamageSearch(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        await _wait(self.wake, self.interval_s)
+        await wait_for_event(self.wake, self.interval_s)
 
 
 class _ScrubStatus(Job):

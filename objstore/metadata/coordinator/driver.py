@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -30,7 +29,7 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.tasks import supervise, until_tick
+from objstore.tasks import supervise, until_tick, wait_for_event
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
@@ -170,9 +169,7 @@ class CoordinatorDriver:
             await self.attempt(activity, _within(timeout_s, work))
             failures = failures + 1 if activity in self._problems else 0
             pause_s = RETRY_S if 0 < failures <= QUICK_RETRIES else until_tick(TICK_S)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await wake.wait()
+            await wait_for_event(wake, pause_s)
 
     def _current_core(self) -> Coordinator | None:
         layout = None if self._term is None else self._layout()

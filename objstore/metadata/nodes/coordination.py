@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from time import monotonic
 from typing import Final
@@ -27,7 +26,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
 from objstore.rpc.router import Router
-from objstore.tasks import supervise, until_tick
+from objstore.tasks import supervise, until_tick, wait_for_event
 
 __all__ = ["REJOINED", "Coordination"]
 
@@ -198,6 +197,4 @@ async def _repeat_report(work: Callable[[], Awaitable[None]], wake: asyncio.Even
     while True:
         wake.clear()
         await work()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(until_tick(REPORT_S)):
-                await wake.wait()
+        await wait_for_event(wake, until_tick(REPORT_S))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from random import Random
 from typing import Final
 
@@ -24,7 +23,7 @@ from objstore.metadata.replicas.leader_assignments import LeaderAssignment, deco
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
-from objstore.tasks import supervise
+from objstore.tasks import supervise, wait_for_event
 
 __all__ = ["PartitionMap", "RemoteNodeOf"]
 
@@ -153,10 +152,7 @@ class PartitionMap:
 
     async def wait_for_change(self, timeout_s: float) -> None:
         """Wait until the leader assignments change or the timeout expires."""
-        changed = self._changed
-        with suppress(TimeoutError):
-            async with asyncio.timeout(max(0.0, timeout_s)):
-                await changed.wait()
+        await wait_for_event(self._changed, max(0.0, timeout_s))
 
     def cancel_on_leader_change(
         self, partitions: Iterable[PartitionId], call: asyncio.Task[object]

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
 from operator import itemgetter
 from time import monotonic
 from typing import Final, Protocol
@@ -49,6 +48,7 @@ from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
+from objstore.tasks import wait_for_event
 
 __all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
 
@@ -353,11 +353,8 @@ class ReplicaHost:
 
     async def wait_for_change(self, timeout_s: float) -> None:
         """Wait until any partition starts serving, or until the timeout."""
-        changed = self._changed
         self._wake.set()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(max(0.0, timeout_s)):
-                await changed.wait()
+        await wait_for_event(self._changed, max(0.0, timeout_s))
 
     def unaligned(self) -> list[PartitionId]:
         """Return the partitions whose current members differ from those that the metadata ring assigns."""

@@ -8,9 +8,10 @@ is extended by a multiple of the lag.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from time import monotonic
 from typing import Final
+
+from objstore.tasks import wait_for_event
 
 __all__ = ["SchedulingLag"]
 
@@ -46,9 +47,7 @@ class SchedulingLag:
     async def wait(self, event: asyncio.Event, timeout_s: float) -> None:
         """Wait for an event or a timeout. If the wait outlasts the timeout, record the excess as scheduling lag."""
         due = monotonic() + timeout_s
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await event.wait()
+        await wait_for_event(event, timeout_s)
         now = monotonic()
         self.note(now - due, now)
 

@@ -61,6 +61,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
+from objstore.tasks import wait_for_event
 
 __all__ = ["ReplicaStore"]
 
@@ -331,9 +332,7 @@ class ReplicaStore:
         self.post(event)
         while not done.is_set():
             self._require_writer()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(FULL_RETRY_S):
-                    await done.wait()
+            await wait_for_event(done, FULL_RETRY_S)
 
     def _require_writer(self) -> None:
         if self._failure is not None or self._is_closing:

@@ -33,6 +33,7 @@ from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
 from objstore.server.workers.program import replacement
+from objstore.tasks import wait_for_event
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 
@@ -117,7 +118,7 @@ class WorkerSupervisor:
                 hint = "the other processes serve; see the messages above, or use --workers 1"
                 _log.error("worker_cannot_start", worker=self.number, hint=hint)
                 self.first_start.set()
-            await self._pause(pause_s)
+            await wait_for_event(self._stopping, pause_s)
 
     def stop_restarting(self) -> None:
         """Start no further process, and kill one that is still starting."""
@@ -134,11 +135,6 @@ class WorkerSupervisor:
         if self._process is not None:
             await self._process.wait()
 
-    async def _pause(self, seconds: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._stopping.wait()
-
     async def _is_replaced(self) -> bool:
         """Return whether the program was replaced. If it was, wait before returning."""
         before, self.replaced_by = self.replaced_by, await asyncio.to_thread(replacement)
@@ -147,7 +143,7 @@ class WorkerSupervisor:
                 cause = f"restart the server: {self.replaced_by} is installed"
                 _log.error("worker_not_started", worker=self.number, cause=cause)
             self.first_start.set()
-            await self._pause(REPLACED_S)
+            await wait_for_event(self._stopping, REPLACED_S)
         return bool(self.replaced_by)
 
     async def _run_process(self, balancer: Balancer) -> str:
