@@ -7,12 +7,12 @@ no coordinator, if it was the coordinator before a restart, or if the coordinato
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 import msgspec
 
-from objstore.cluster.control.store import Change, Item, Precondition
+from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.model.errors import OperationAborted
 from objstore.model.names import NodeId
 from objstore.model.versioned import RecordCodec
@@ -46,17 +46,8 @@ def coordinator_in(value: bytes) -> NodeId:
     return _CODEC.decode(value).node_id
 
 
-class ElectionControl(Protocol):
+class ElectionControl(ControlStore, Protocol):
     """A `ControlStore` whose writes can also be conditional on a second key. `EtcdMirror` implements it."""
-
-    @property
-    def generation(self) -> int: ...
-
-    async def revision(self) -> int: ...
-
-    async def get(self, key: str) -> Item | None: ...
-
-    async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]: ...
 
     async def put(
         self,
@@ -78,8 +69,6 @@ class ElectionControl(Protocol):
     ) -> bool:
         """Delete `key` if it is at `expected_revision` and `while_held`, a required revision of a second key, still holds."""
         ...
-
-    def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]: ...
 
 
 class TermStore:
