@@ -25,6 +25,7 @@ from objstore.model.objects import BucketRecord, Quota, Versioning
 from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
 from objstore.model.snapshots import created_at
 from objstore.model.warehouse import is_warehouse
+from objstore.s3.object_lock import date_text
 from objstore.service.pitr.records import (
     Phase,
     Requester,
@@ -318,7 +319,7 @@ class RestoreViews:
         message = (
             "The bucket has no restore window."
             if earliest is None
-            else f"The restore window only reaches back to {_time_text(earliest)}."
+            else f"The restore window only reaches back to {date_text(earliest)}."
         )
         if versioning is Versioning.UNSET:
             message += " Without versioning, nothing else records what the bucket held."
@@ -395,7 +396,7 @@ class RestoreViews:
         return RestoreWindowStatus(
             bucket.name,
             0 if window is None else window.seconds,
-            None if earliest is None else _time_text(earliest),
+            None if earliest is None else date_text(earliest),
             *await self._windows.usage(bucket),
         )
 
@@ -445,13 +446,9 @@ def _parse_time(text: str, now: Instant) -> Instant:
         message = "`at` must be an ISO 8601 time with a time zone, such as 2030-01-31T09:30:00Z."
         raise ConsoleError(400, "InvalidParameter", message) from None
     if not 0 <= at <= now + _CLOCK_SKEW_MS:
-        message = f"`at` must be between 1970 and now ({_time_text(now)})."
+        message = f"`at` must be between 1970 and now ({date_text(now)})."
         raise ConsoleError(400, "InvalidParameter", message)
     return Instant(min(at, now))
-
-
-def _time_text(at: Instant) -> str:
-    return (_EPOCH + at * _MILLISECOND).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def shown_restore(run: RestoreRun) -> Restore:
@@ -460,7 +457,7 @@ def shown_restore(run: RestoreRun) -> Restore:
         id=run.id,
         bucket=run.bucket,
         prefix=run.prefix.decode(),
-        at=_time_text(run.at),
+        at=date_text(run.at),
         snapshot=str(run.snapshot) if run.snapshot else None,
         undo_snapshot=str(run.undo_snapshot)
         if run.undo_snapshot and not run.has_ended_unchanged
@@ -471,8 +468,8 @@ def shown_restore(run: RestoreRun) -> Restore:
         requester=run.requester.arn,
         state=run.state,
         error=run.error,
-        started=_time_text(run.started),
-        ended=None if run.ended is None else _time_text(run.ended),
+        started=date_text(run.started),
+        ended=None if run.ended is None else date_text(run.ended),
         phase=phase or (Phase.CHECK if run.ended is None else Phase.COPY),
         position=position.decode(),
         scanned=done.restored + done.deleted + done.unchanged + done.skipped + done.failed,

@@ -10,8 +10,6 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
-import structlog
-
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring, read_rings
@@ -32,7 +30,6 @@ __all__ = ["NodeReplicas"]
 
 _STANDALONE: Final = NodeId("")
 _BOOTSTRAPPED: Final = "metadata/founded"
-_log = structlog.get_logger("objstore.replicas")
 
 
 class NodeReplicas(ReplicaStores):

@@ -20,7 +20,7 @@ from objstore.importer.journal import Journal
 from objstore.importer.options import ImportOptions
 from objstore.importer.records import ItemError
 from objstore.importer.remote import RemoteBucket
-from objstore.importer.report import Report
+from objstore.importer.report import Report, display_text
 from objstore.importer.retry import Retry, is_outage
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
@@ -134,11 +134,11 @@ class BucketSetup:
             self._note("policy") or self.options.force_configuration
         ):
             raise ItemError(
-                f"nothing is copied, because the bucket policy from another import would make {_text(key)} public; "
+                f"nothing is copied, because the bucket policy from another import would make {display_text(key)} public; "
                 "change the policy, choose another bucket, or add --force-configuration"
             )
         self._warn(
-            f"the destination's own policy makes imported objects public, such as {_text(key)}"
+            f"the destination's own policy makes imported objects public, such as {display_text(key)}"
         )
 
     def _check_lifecycle(self, present: bytes, wanted: bytes) -> None:
@@ -147,7 +147,7 @@ class BucketSetup:
         failure = self._note(note)
         if expiry := first_expiry(self.destination.name, self.journal, present, wanted):
             time, key, rule = expiry
-            reason = f"the destination's lifecycle rule {rule} expires imported objects, such as {_text(key)}"
+            reason = f"the destination's lifecycle rule {rule} expires imported objects, such as {display_text(key)}"
             if time > self.clock.now() or self.options.force_configuration:
                 self._warn(reason)
             else:
@@ -160,7 +160,7 @@ class BucketSetup:
         destination = self.destination
         found = await read_document(source, "versioning", self.retry) if source.versioning else None
         for pattern, warning in _VERSIONING_OPTIONS.items():
-            for value in re.findall(pattern, _text(found.body) if found else ""):
+            for value in re.findall(pattern, display_text(found.body) if found else ""):
                 self._warn(f"its versioning configuration: {warning.format(value)}")
         wanted = source.versioning or (
             "Enabled" if self.journal.has_version_ids(destination.name) else ""
@@ -287,7 +287,7 @@ class BucketSetup:
             return ""
         if self._other_key is None:
             self._other_key = await first_other_key(self.destination, self.journal, self.retry)
-        key = _text(self._other_key)
+        key = display_text(self._other_key)
         return (
             key
             and f"the destination holds other objects, such as {key}; --force-configuration applies it to them too"
@@ -330,7 +330,3 @@ def _digest(setting: Setting) -> str:
 def _content(setting: Setting) -> tuple[bytes, str]:
     """MinIO omits the XML declaration, so the import of another prefix would not recognize its configurations."""
     return re.sub(rb"\A<\?xml[^>]*>\s*", b"", setting.body), setting.minimum_size
-
-
-def _text(data: bytes) -> str:
-    return data.decode(errors="backslashreplace")

@@ -21,7 +21,7 @@ from objstore.model.import_progress import (
     ImportState,
 )
 
-__all__ = ["Report"]
+__all__ = ["Report", "display_text"]
 
 
 class Report:
@@ -54,7 +54,7 @@ class Report:
         self._included = re.compile("|".join(map(fnmatch.translate, patterns)))
 
     def includes(self, bucket: str, key: bytes) -> bool:
-        return not self._patterns or bool(self._included.match(f"{bucket}/{_text(key)}"))
+        return not self._patterns or bool(self._included.match(f"{bucket}/{display_text(key)}"))
 
     def includes_bucket(self, bucket: str) -> bool:
         heads = [pattern.partition("/")[0] for pattern in self._patterns]
@@ -98,7 +98,9 @@ class Report:
         version_id: str = "",
         differences: Sequence[Difference] = (),
     ) -> None:
-        texts = (text[:TEXT_MAX] for text in (bucket, _text(key), version_id, _valid(reason)))
+        texts = (
+            text[:TEXT_MAX] for text in (bucket, display_text(key), version_id, _valid(reason))
+        )
         failure = ImportFailure(*texts)
         self.progress.failed += 1
         if self.progress.failed <= FAILURES_MAX:
@@ -109,7 +111,9 @@ class Report:
 
     def warn(self, bucket: str, key: bytes, reason: str) -> None:
         self.warnings += 1
-        self._note("warning", ImportFailure(bucket, _text(key), "", _valid(reason)), self.warnings)
+        self._note(
+            "warning", ImportFailure(bucket, display_text(key), "", _valid(reason)), self.warnings
+        )
 
     def warn_of_tags(self, bucket: str) -> None:
         self.warn_once(bucket, "the source denies access to tags, so they are unverified")
@@ -122,7 +126,7 @@ class Report:
     def add_unverified(self, bucket: str, key: bytes, version_id: str) -> None:
         self.size_only += 1
         item = ImportFailure(
-            bucket, _text(key), version_id, "the source has no digest that matches"
+            bucket, display_text(key), version_id, "the source has no digest that matches"
         )
         self._write({"type": "unverified", **msgspec.structs.asdict(item)})
 
@@ -143,8 +147,8 @@ class Report:
             self._file.write(msgspec.json.encode(record) + b"\n")
 
 
-def _text(key: bytes) -> str:
-    return key.decode(errors="backslashreplace")
+def display_text(data: bytes) -> str:
+    return data.decode(errors="backslashreplace")
 
 
 def _valid(text: str) -> str:

@@ -29,7 +29,7 @@ from objstore.s3.hosts import HostNames, read_host
 from objstore.s3.memo import Memo
 from objstore.s3.request import Headers, Query, RawRequest, S3Request
 
-__all__ = ["parse_headers", "parse_query", "parse_target", "percent_decode"]
+__all__ = ["header_text", "parse_headers", "parse_query", "parse_target", "percent_decode"]
 
 _NO_NAMES: Final = HostNames()
 _NO_QUERY: Final = Query((), MappingProxyType({}))
@@ -176,7 +176,7 @@ def parse_headers(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
         try:
             headers[name.decode()] = value.decode()
         except UnicodeDecodeError:
-            headers[_header_text(name)] = _header_text(value)
+            headers[header_text(name)] = header_text(value)
     if size > HEADER_SECTION_BYTES_MAX:
         raise HeaderSectionTooLarge(max_size_allowed=HEADER_SECTION_BYTES_MAX)
     return headers if len(headers) == len(pairs) else _join_repeated(pairs)
@@ -185,7 +185,7 @@ def parse_headers(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
 def _join_repeated(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
     headers: dict[str, str] = {}
     for raw_name, raw_value in pairs:
-        name, value = _header_text(raw_name), _header_text(raw_value)
+        name, value = header_text(raw_name), header_text(raw_value)
         if name not in headers:
             headers[name] = value
         elif name in _ONCE_ONLY:
@@ -195,7 +195,8 @@ def _join_repeated(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
     return headers
 
 
-def _header_text(value: bytes) -> str:
+def header_text(value: bytes) -> str:
+    """Decode a header or form field as UTF-8, or else as Latin-1."""
     try:
         return value.decode("utf-8")
     except UnicodeDecodeError:

@@ -16,9 +16,9 @@ from importlib import import_module
 from typing import Any, Final, Protocol
 from urllib.parse import quote
 
-from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.s3.dates import iso_date
 from objstore.s3.inventory import BUCKET_ARN, MAP_FIELDS, Inventory
+from objstore.s3.object_lock import date_text
 from objstore.service.inventory import Run
 from objstore.service.inventory_rows import columns_of
 
@@ -155,14 +155,10 @@ def _csv_column(name: str, values: list[Any]) -> list[Any]:
     if _kind(name) == "bool":
         return [None if value is None else str(value).lower() for value in values]
     if _kind(name) == "time":
-        return [None if value is None else _timestamp(value) for value in values]
+        return [None if value is None else date_text(value) for value in values]
     if _kind(name) == "map":
         return [None if value is None else json.dumps(value) for value in values]
     return values
-
-
-def _timestamp(at: Instant) -> str:
-    return f"{iso_date(at).removesuffix('000Z')}{at % MS_PER_SECOND:03}Z"
 
 
 def _kind(name: str) -> str:

@@ -110,7 +110,6 @@ class ReplicaMachine:
         permit: PackingPermit | None = None,
     ) -> None:
         self.replica = replica
-        self._connection = connection
         self._full_errors = FullErrorTranslator(connection)
         self._transaction = Transaction(connection)
         self._outlet = outlet

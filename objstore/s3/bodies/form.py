@@ -25,6 +25,7 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import FORM_FIELDS_BYTES_MAX, KIB, MIB
 from objstore.s3.minio_extensions import refuse_field
+from objstore.s3.target import header_text
 
 __all__ = ["FormDecoder", "boundary_of"]
 
@@ -190,7 +191,7 @@ class FormDecoder:
 
     def _close_part(self) -> None:
         if self._field is not None:
-            self.fields[self._field] = _text(bytes(self._value))
+            self.fields[self._field] = header_text(bytes(self._value))
         self._field = None
         self._value.clear()
         self._is_file_open = False
@@ -203,7 +204,7 @@ def _judge_fields(size: int) -> None:
 
 def _disposition(head: bytes) -> dict[str, str]:
     """Return the parameters of `Content-Disposition: form-data`, by lower-case name."""
-    first, *lines = _text(head).split("\r\n")
+    first, *lines = header_text(head).split("\r\n")
     if first.strip(" \t") or not lines:
         raise MalformedPostRequest  # nothing may follow the delimiter on its line
     for line in lines:
@@ -226,15 +227,8 @@ def _base_name(names: dict[str, str]) -> str | None:
     name = names.get("filename")
     charset, _, extended = names.get("filename*", "").partition("''")
     if charset.lower() == "utf-8":
-        name = _text(unquote_to_bytes(extended))
+        name = header_text(unquote_to_bytes(extended))
     return None if name is None else re.split(r"[/\\]", name)[-1]
-
-
-def _text(value: bytes) -> str:
-    try:
-        return value.decode("utf-8")
-    except UnicodeDecodeError:
-        return value.decode("latin-1")
 
 
 def _not_one_file(count: int) -> InvalidArgument:
