@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal, find_bucket
+from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import delivery_error
 from objstore.metadata.catalog import Catalog
 from objstore.model.bucket_replication import Failure, Progress, consumer_name, progress_of
@@ -140,15 +140,10 @@ class BucketReplicationApi:
             response=ReplicationTargets,
         )
 
-    async def _bucket(self, principal: AdminPrincipal, name: str, operation: str) -> BucketRecord:
-        bucket = await find_bucket(self._registry, name)
-        principal.require(operation, bucket)
-        return bucket
-
     async def _status(
         self, principal: AdminPrincipal, request: ReplicatedBucket
     ) -> ReplicationReport:
-        bucket = await self._bucket(principal, request.bucket, "GetBucketReplication")
+        bucket = await principal.bucket_for(self._registry, request.bucket, "GetBucketReplication")
         replication = await self._rules.read(bucket)
         if not replication.rules:
             return ReplicationReport([])
@@ -197,7 +192,7 @@ class BucketReplicationApi:
         return ReplicationReport(found)
 
     async def _resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
-        bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
+        bucket = await principal.bucket_for(self._registry, request.bucket, "PutBucketReplication")
         context = principal.context("PutBucketReplication", bucket)
         await self._rules.resync(context, bucket, request.destination)
         return Nothing()
@@ -205,7 +200,7 @@ class BucketReplicationApi:
     async def _list_targets(
         self, principal: AdminPrincipal, request: ReplicatedBucket
     ) -> ReplicationTargets:
-        bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
+        bucket = await principal.bucket_for(self._registry, request.bucket, "PutBucketReplication")
         context = principal.context("PutBucketReplication", bucket)
         stores = [one for one in await self._targets.list() if one.kind == "s3"]
         usable = [one for one in stores if not replication_denial(context, bucket, one)]

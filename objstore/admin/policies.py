@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import msgspec
 
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal, find_bucket
+from objstore.admin.principal import AdminPrincipal
 from objstore.admin.public_access import (
     PublicGrant,
     honors_public_object_acls,
@@ -82,8 +82,7 @@ class PolicyViews:
     async def _bucket_access(
         self, principal: AdminPrincipal, query: BucketAccessQuery
     ) -> BucketAccess:
-        bucket = await find_bucket(self._registry, query.bucket)
-        principal.require("GetBucketPolicy", bucket)
+        bucket = await principal.bucket_for(self._registry, query.bucket, "GetBucketPolicy")
         principals = PrincipalIds(self._directory)
         text = await principals.shown(bucket.policy.decode(), bucket.policy_ids, bucket.owner)
         policy, grants = policy_of(bucket), public_grants(bucket)

@@ -129,6 +129,15 @@ class AdminPrincipal:
             region=self.region,
         )
 
+    async def bucket_for(
+        self, registry: BucketRegistry, name: str, *operations: str
+    ) -> BucketRecord:
+        """Return a bucket on which the caller may perform these S3 operations. Raises `ConsoleError`."""
+        bucket = await find_bucket(registry, name)
+        for operation in operations:
+            self.require(operation, bucket)
+        return bucket
+
 
 async def find_bucket(registry: BucketRegistry, name: str) -> BucketRecord:
     """Return the bucket on which a request is to be authorized. Raises `ConsoleError` if it does not exist."""

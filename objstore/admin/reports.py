@@ -9,9 +9,8 @@ import msgspec
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
-from objstore.admin.principal import AdminPrincipal, find_bucket
+from objstore.admin.principal import AdminPrincipal
 from objstore.model.instant import Instant
-from objstore.model.objects import BucketRecord
 from objstore.s3.dates import iso_date
 from objstore.service.access_log import AccessLogTargets
 from objstore.service.inventory import InventoryService, InventoryState
@@ -115,7 +114,7 @@ class ReportsApi:
     async def _access_log(
         self, principal: AdminPrincipal, request: ReportsRequest
     ) -> AccessLogStatus:
-        bucket = await self._bucket(principal, request, "GetBucketLogging")
+        bucket = await principal.bucket_for(self._registry, request.bucket, "GetBucketLogging")
         logging, failure = await self._logs.saved(bucket), await self._logs.failure(bucket)
         if logging is None:
             return AccessLogStatus(enabled=False)
@@ -123,7 +122,9 @@ class ReportsApi:
         return AccessLogStatus(True, logging.target_bucket, logging.target_prefix, error, since)
 
     async def _list(self, principal: AdminPrincipal, request: ReportsRequest) -> InventoryStatuses:
-        bucket = await self._bucket(principal, request, "ListBucketInventoryConfigurations")
+        bucket = await principal.bucket_for(
+            self._registry, request.bucket, "ListBucketInventoryConfigurations"
+        )
         return InventoryStatuses(
             [_status(state, principal.now) for state in await self._inventories.states(bucket)]
         )
@@ -131,19 +132,14 @@ class ReportsApi:
     async def _run(
         self, principal: AdminPrincipal, request: InventoryRunRequest
     ) -> InventoryStatus:
-        bucket = await self._bucket(principal, request, "PutBucketInventoryConfiguration")
+        bucket = await principal.bucket_for(
+            self._registry, request.bucket, "PutBucketInventoryConfiguration"
+        )
         state = await self._inventories.run_now(bucket, request.id, principal.now)
         if not state.inventory.is_enabled:
             message = "The inventory configuration is disabled. Enable it to get a report."
             raise ConsoleError(409, "InventoryDisabled", message)
         return _status(state, principal.now)
-
-    async def _bucket(
-        self, principal: AdminPrincipal, request: ReportsRequest, operation: str
-    ) -> BucketRecord:
-        bucket = await find_bucket(self._registry, request.bucket)
-        principal.require(operation, bucket)
-        return bucket
 
 
 def _status(state: InventoryState, now: Instant) -> InventoryStatus:

@@ -361,15 +361,13 @@ class RestoreViews:
     async def _get_window(
         self, principal: AdminPrincipal, request: RestoreBucket
     ) -> RestoreWindowStatus:
-        bucket = await find_bucket(self._registry, request.bucket)
-        principal.require("GetBucketVersioning", bucket)
+        bucket = await principal.bucket_for(self._registry, request.bucket, "GetBucketVersioning")
         return await self._status(bucket, await self._windows.read(bucket), principal.now)
 
     async def _put_window(
         self, principal: AdminPrincipal, request: NewRestoreWindow
     ) -> RestoreWindowStatus:
-        bucket = await find_bucket(self._registry, request.bucket)
-        principal.require("PutBucketVersioning", bucket)
+        bucket = await principal.bucket_for(self._registry, request.bucket, "PutBucketVersioning")
         old = await self._windows.read(bucket)
         is_longer = request.seconds > (0 if old is None else old.seconds)
         has_quota = bucket.quota is not None or self._quota_of(bucket.owner) is not None

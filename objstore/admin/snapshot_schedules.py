@@ -10,7 +10,7 @@ import msgspec
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
-from objstore.admin.snapshots import SnapshotBucket, authorized_bucket
+from objstore.admin.snapshots import SnapshotBucket
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.pauses import Pauses
 from objstore.model.instant import Instant
@@ -94,20 +94,20 @@ class SnapshotSchedulesApi:
         )
 
     async def _list(self, principal: AdminPrincipal, request: SnapshotBucket) -> SnapshotSchedules:
-        bucket = await authorized_bucket(self._buckets, principal, request, "ListBucketSnapshots")
+        bucket = await principal.bucket_for(self._buckets, request.bucket, "ListBucketSnapshots")
         schedules = await self._schedules.read(bucket)
         return SnapshotSchedules([await self._shown(one, principal.now) for one in schedules])
 
     async def _put(
         self, principal: AdminPrincipal, request: NewSnapshotSchedule
     ) -> SnapshotSchedule:
-        bucket = await authorized_bucket(self._buckets, principal, request, *_TO_CHANGE)
+        bucket = await principal.bucket_for(self._buckets, request.bucket, *_TO_CHANGE)
         check_schedule_name(request.name)
         schedule = Schedule(request.name, request.every_seconds, request.keep)
         return await self._shown(await self._schedules.put(bucket, schedule), principal.now)
 
     async def _remove(self, principal: AdminPrincipal, request: SnapshotScheduleNamed) -> Nothing:
-        bucket = await authorized_bucket(self._buckets, principal, request, *_TO_CHANGE)
+        bucket = await principal.bucket_for(self._buckets, request.bucket, *_TO_CHANGE)
         if not await self._schedules.remove(bucket, request.name):
             raise ConsoleError(404, "NoSuchSchedule", "The bucket has no schedule with this name.")
         return Nothing()

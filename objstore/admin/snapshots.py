@@ -10,7 +10,7 @@ import msgspec
 from starlette.types import Scope
 
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal, find_bucket
+from objstore.admin.principal import AdminPrincipal
 from objstore.iam.sessions import Sessions
 from objstore.iam.tokens import check_not_denied
 from objstore.metadata.catalog import Catalog
@@ -25,7 +25,7 @@ from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.diff import Difference, diff_page
 from objstore.service.snapshots.registry import SnapshotRegistry, view_of
 
-__all__ = ["SnapshotBucket", "SnapshotsApi", "authorized_bucket"]
+__all__ = ["SnapshotBucket", "SnapshotsApi"]
 
 _HOUR_S: Final = 3600
 _Key = Annotated[str, msgspec.Meta(max_length=KEY_BYTES_MAX)]
@@ -184,13 +184,13 @@ class SnapshotsApi(NamedTuple):
         )
 
     async def _create(self, principal: AdminPrincipal, request: NewSnapshot) -> BucketSnapshot:
-        bucket = await authorized_bucket(self.buckets, principal, request, "CreateBucketSnapshot")
+        bucket = await principal.bucket_for(self.buckets, request.bucket, "CreateBucketSnapshot")
         snapshot_id = await self.snapshots.create(bucket, request.name, token=request.client_token)
         bucket = msgspec.structs.replace(bucket, has_snapshots=True)
         return _shown(await self.snapshots.find(bucket, str(snapshot_id)))
 
     async def _list(self, principal: AdminPrincipal, request: SnapshotBucket) -> BucketSnapshots:
-        bucket = await authorized_bucket(self.buckets, principal, request, "ListBucketSnapshots")
+        bucket = await principal.bucket_for(self.buckets, request.bucket, "ListBucketSnapshots")
         snapshots = [*map(_shown, await self.snapshots.list(bucket))]
         return BucketSnapshots(snapshots, (await self.catalog.usage(bucket)).snapshot_bytes)
 
@@ -206,7 +206,7 @@ class SnapshotsApi(NamedTuple):
 
     async def _diff(self, principal: AdminPrincipal, request: SnapshotDiffAsked) -> SnapshotDiff:
         # The listing of a snapshot needs both permissions, and that of the live bucket one of them.
-        bucket = await authorized_bucket(self.buckets, principal, request)
+        bucket = await principal.bucket_for(self.buckets, request.bucket)
         for operation in ("ListObjectsV2", "ListObjectVersions"):
             principal.require(operation, bucket, query={"prefix": request.prefix})
         first = await self.snapshots.find(bucket, unquote(request.snapshot))
@@ -244,18 +244,8 @@ class SnapshotsApi(NamedTuple):
     async def _find(
         self, principal: AdminPrincipal, request: SnapshotNamed, operation: str
     ) -> tuple[BucketRecord, Snapshot]:
-        bucket = await authorized_bucket(self.buckets, principal, request, operation)
+        bucket = await principal.bucket_for(self.buckets, request.bucket, operation)
         return bucket, await self.snapshots.find(bucket, unquote(request.snapshot))
-
-
-async def authorized_bucket(
-    buckets: BucketRegistry, principal: AdminPrincipal, request: SnapshotBucket, *operations: str
-) -> BucketRecord:
-    """Return a bucket on which the caller may perform these S3 operations."""
-    bucket = await find_bucket(buckets, request.bucket)
-    for operation in operations:
-        principal.require(operation, bucket)
-    return bucket
 
 
 def _shown(one: Snapshot) -> BucketSnapshot:
