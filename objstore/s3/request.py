@@ -66,8 +66,3 @@ class S3Request(msgspec.Struct, frozen=True, gc=False):
     """The fields of a form upload, by lower-case name. `key` and `headers` already include their values."""
     display_name: DisplayNames = lambda _: ""
     """Set for the encoder of the response."""
-
-    @property
-    def resource(self) -> str:
-        """The path as the error document shows it (`Resource`)."""
-        return self.raw.raw_path.decode("latin-1")

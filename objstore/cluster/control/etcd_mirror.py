@@ -176,11 +176,6 @@ class EtcdMirror:
         self._replica.close()
 
     @property
-    def is_blank(self) -> bool:
-        """Whether the mirror file has never been written. If so, callers must wait for the `loaded` event before reading."""
-        return self._reader.revision() == 0
-
-    @property
     def cluster(self) -> str:
         """The ID of the cluster whose data the mirror holds; empty if it has none yet."""
         item = self._reader.get(CLUSTER_KEY)

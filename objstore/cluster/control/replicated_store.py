@@ -82,11 +82,6 @@ class ReplicatedControlStore:
         return self._state.members
 
     @property
-    def is_empty(self) -> bool:
-        """Whether the control store holds nothing but its own replication state (the term and the list of replicas)."""
-        return all(key.startswith(_INTERNAL) for key in self._state.items)
-
-    @property
     def has_majority(self) -> bool:
         """Whether enough replicas are in service to commit a write."""
         return self._is_quorum({*filter(self._is_in_service, self._replicas)})

@@ -25,7 +25,7 @@ async def following(directory: Path, source: ControlSource) -> AsyncIterator[Etc
     ) as store:
         task = asyncio.get_running_loop().create_task(store.follow())
         try:
-            if store.is_blank:
+            if await store.revision() == 0:
                 await store.loaded.wait()
             yield store
         finally:
