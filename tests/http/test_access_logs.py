@@ -25,7 +25,10 @@ from tests.kit.clients.minio_admin import SECRET, Admin, cheap_key
 from tests.kit.clients.reports import parse_records
 from tests.kit.waiting import until
 
-PARTITIONED = "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>{}</PartitionDateSource></PartitionedPrefix></TargetObjectKeyFormat>"
+PARTITIONED = (
+    "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>{}</PartitionDateSource>"
+    "</PartitionedPrefix></TargetObjectKeyFormat>"
+)
 SERVICE = {"Service": "logging.s3.amazonaws.com"}
 
 

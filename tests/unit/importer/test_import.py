@@ -375,7 +375,7 @@ def test_bad_input_names_the_next_step(server, source, run_import, tmp_path, clo
         (run_import(source, to=source), 2, "are the same"),
         (run_import(server.endpoint_url), 2, "only if SOURCE names one"),
         (run_import(tmp_path, to=server.endpoint_url), 2, "name the bucket"),
-        (run_import(source, "--bandwidth", "fast"), 2, "number"),
+        (run_import(source, "--bandwidth", "fast"), 2, "is not a size"),
         (run_import(source, "--verify", "--watch"), 2, "cannot be combined"),
         (run_import(source, "--iam", garbage), 2, "mc admin cluster iam export"),
         (run_import(source, "--journal", garbage), 2, "name a new file"),

@@ -29,7 +29,7 @@ def standing(number, revision, **about):
         ([standing(1, 7)], {"n2"}, ["n3"], "n3 is not a node .* n1, n2"),
         ([standing(1, 7, has_etcd=True), standing(2, 7, has_etcd=True)], {}, [], "a majority"),
         ([standing(1, 7), standing(2, 7, cluster="d")], {}, [], "several clusters, c and d"),
-        ([standing(1, 0, cluster="")], {}, [], "cluster restore FILE DIR"),
+        ([standing(1, 0, cluster="")], {}, [], "cluster control-store load FILE DIR"),
     ],
 )
 def test_nothing_is_given_up_that_can_be_had(told, silent, lost, why):
