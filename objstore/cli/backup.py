@@ -16,7 +16,7 @@ import click
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, json_option
-from objstore.cli.output import json_result
+from objstore.cli.output import json_result, show_progress
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
@@ -107,7 +107,6 @@ class _Line:
     def __init__(self, verb: str) -> None:
         self._verb = verb
         self._next_s = 0.0
-        self._is_shown = sys.stderr.isatty()
 
     def show(self, done: int, total: int, copied_bytes: int = 0) -> None:
         share = f"{done / total:.0%}" if total else ""
@@ -120,13 +119,9 @@ class _Line:
 
     def _draw(self, text: str) -> None:
         now = time.monotonic()
-        if self._is_shown and now >= self._next_s:
+        if now >= self._next_s:
             self._next_s = now + _LINE_S
-            click.echo(f"\r\x1b[2K{text}", nl=False, err=True)
-
-    def end(self) -> None:
-        if self._is_shown:
-            click.echo("\r\x1b[2K", nl=False, err=True)
+            show_progress(text)
 
 
 @click.command(help=_BACKUP_HELP, short_help="Back up a standalone store or a cluster.")
@@ -196,7 +191,7 @@ def backup(
     except StartupError as error:
         return print_startup_error(error, "No backup was created:")
     finally:
-        line.end()
+        show_progress()
     with json_result(is_json=is_json) as result:
         result["is_complete"] = not (made.warnings or made.manifest.unreadable)
         result.update(
@@ -283,7 +278,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
     except StartupError as error:
         return print_startup_error(error, "The restore failed:")
     finally:
-        line.end()
+        show_progress()
     with json_result(is_json=is_json) as result:
         unreadable = [*made.manifest.unreadable, *made.unreadable]
         result["is_complete"] = not (made.warnings or made.damaged or unreadable)

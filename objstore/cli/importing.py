@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
@@ -16,7 +15,7 @@ import click
 
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import Parsed, duration, hidden_flag, json_option, option_group
-from objstore.cli.output import echo, format_size, json_result
+from objstore.cli.output import echo, format_size, json_result, show_progress
 from objstore.clock import SystemClock
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
@@ -282,25 +281,19 @@ class _Display:
 
     def __init__(self, options: ImportOptions) -> None:
         self._options = options
-        self._is_terminal = sys.stderr.isatty()
         self._ticks = 0
 
     def show(self, line: str) -> None:
-        self._clear()
+        show_progress()
         echo(line, err=True)
 
     def tick(self) -> None:
         self._ticks += 1
-        if self._is_terminal:
-            self._clear()
-            width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
-            line = self._line()[: width - 1]
-            click.echo("".join(filter(str.isprintable, line)), err=True, nl=False)
-        elif self._ticks % _LOG_EVERY_TICKS == 0:
+        if not show_progress(self._line()) and self._ticks % _LOG_EVERY_TICKS == 0:
             self.show(self._line())
 
     def summarize(self, *, has_file: bool) -> None:
-        self._clear()
+        show_progress()
         options, report, progress = self._options, self.report, self.report.progress
         copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
         if options.verify:
@@ -350,7 +343,3 @@ class _Display:
         if progress.error:
             parts.append(f"retrying: {progress.error}")
         return ", ".join(parts)
-
-    def _clear(self) -> None:
-        if self._is_terminal:
-            click.echo("\r\x1b[K", err=True, nl=False)

@@ -11,7 +11,7 @@ import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import command_group, hidden_alias
 from objstore.cli.output import echo, echo_response
 from objstore.model.plural import counted
 
@@ -28,16 +28,13 @@ _PROTECTIONS: Final = {
 }
 
 
-@click.group("master-key", short_help="Manage the master keys of server-side encryption.")
-def master_key() -> None:
-    """Manage the master keys of SSE-S3 and SSE-KMS. No command shows or deletes a key.
-
-    \b
-    Examples:
-      objstore-node master-key add invoices
-      objstore-node master-key rotate invoices
-      objstore-node master-key status
-    """  # noqa: D301 - what click reads
+master_key: Final = command_group(
+    "master-key",
+    "Manage the master keys of server-side encryption. SSE-S3 and SSE-KMS use them. No command shows or deletes one.",
+    "master-key add invoices",
+    "master-key rotate invoices",
+    "master-key status",
+)
 
 
 @admin_command(

@@ -17,6 +17,7 @@ __all__ = [
     "PATH",
     "SIZE",
     "Parsed",
+    "command_group",
     "config_option",
     "duration",
     "hidden_alias",
@@ -75,6 +76,13 @@ def duration(low_s: float = 0, high_s: float = math.inf, *, is_whole: bool = Fal
         return int(seconds) if is_whole else seconds
 
     return Parsed("DURATION", parse)
+
+
+def command_group(name: str, text: str, *examples: str) -> click.Group:
+    """Return a group whose help has these command lines as examples. The first sentence of `text` is its summary."""
+    lines = "".join(f"\n  objstore-node {example}" for example in examples)
+    summary = re.split(r"(?<=\.)\s", text)[0]
+    return click.Group(name, help=f"{text}\n\n\b\nExamples:{lines}", short_help=summary)
 
 
 def option_group(*options: Callable[[Any], Any]) -> Callable[[_Function], _Function]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import stat
 import sys
 from collections.abc import Iterable, Iterator
@@ -22,6 +23,7 @@ __all__ = [
     "format_size",
     "json_result",
     "restrict_output_file",
+    "show_progress",
     "space_line",
 ]
 
@@ -62,6 +64,15 @@ def json_result(*, is_json: bool) -> Iterator[dict[str, object]]:
     with redirect_stdout(sys.stderr if is_json else sys.stdout):
         yield document
     echo_response(document, [], is_json=is_json)
+
+
+def show_progress(line: str = "") -> bool:
+    """Replace the progress line on standard error, or clear it. Return False, and print nothing, if that is not a terminal."""
+    if not sys.stderr.isatty():
+        return False
+    width = shutil.get_terminal_size().columns - 1  # A line that wraps cannot be replaced.
+    click.echo(f"\r\x1b[K{printable(line)[:width]}", nl=False, err=True)
+    return True
 
 
 def restrict_output_file() -> bool:

@@ -13,6 +13,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
+from objstore.cli.options import command_group
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -28,16 +29,13 @@ _with_wait: Final = click.option(
 )
 
 
-@click.group(short_help="Control the background scrub, which finds and repairs damaged data.")
-def scrub() -> None:
-    """Control the background scrub, which verifies all stored data and repairs it from its redundancy.
-
-    \b
-    Examples:
-      objstore-node scrub status
-      objstore-node scrub start --wait
-      objstore-node scrub list
-    """  # noqa: D301 - what click reads
+scrub: Final = command_group(
+    "scrub",
+    "Control the background scrub, which finds and repairs damaged data. It verifies all stored data.",
+    "scrub status",
+    "scrub start --wait",
+    "scrub list",
+)
 
 
 @admin_command(

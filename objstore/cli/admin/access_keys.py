@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.errors import RequestError
 from objstore.cli.options import option_group
 from objstore.cli.output import echo, echo_response
@@ -13,8 +14,6 @@ from objstore.config.text import decode, plain
 
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
-
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["chosen_key", "create_key", "key_options", "print_key"]
 
@@ -70,7 +69,7 @@ def _read_secret(file: BinaryIO) -> str:
 
 
 async def create_key(
-    client: AdminClient, user_name: str, chosen: dict[str, str], *, is_json: bool
+    client: api.Client, user_name: str, chosen: dict[str, str], *, is_json: bool
 ) -> None:
     """Create an access key for a user and print it. A chosen secret is not printed."""
     created = await client("iam", "CreateAccessKey", UserName=user_name, **chosen)

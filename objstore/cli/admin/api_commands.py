@@ -14,7 +14,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
-from objstore.cli.options import duration, hidden_alias
+from objstore.cli.options import command_group, duration, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
 
@@ -187,15 +187,12 @@ async def search(client: api.Client, /, *, is_json: bool, limit: int, **paramete
     echo_response(found, [*lines, total], is_json=is_json)
 
 
-@click.group(short_help="Manage share links (revocable presigned URLs).")
-def share() -> None:
-    """Manage share links (revocable presigned URLs). Anyone who has a link can download its object, for up to 7 days.
-
-    \b
-    Examples:
-      objstore-node share add photos 2026/cat.jpg --duration 2h
-      objstore-node share list
-    """  # noqa: D301 - what click reads
+share: Final = command_group(
+    "share",
+    "Manage share links (revocable presigned URLs). Anyone who has a link can download its object, for up to 7 days.",
+    "share add photos 2026/cat.jpg --duration 2h",
+    "share list",
+)
 
 
 @admin_command(

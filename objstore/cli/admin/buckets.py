@@ -4,52 +4,48 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.access_keys import print_key
 from objstore.cli.admin.command import admin_command
+from objstore.cli.admin.policies import send_policy
 from objstore.cli.confirmation import confirm, yes_option
-from objstore.cli.options import Parsed, option_group
+from objstore.cli.options import Parsed, command_group, option_group
 from objstore.cli.output import echo_json, echo_response
 from objstore.config.quantities import parse_size
-
-if TYPE_CHECKING:
-    from objstore.cli.admin.client import AdminClient
 
 __all__ = ["account", "bucket"]
 
 _LIMITS: Final = ("Bytes", "Objects")
 
 
-@click.group(short_help="Manage buckets, bucket policies and quotas.")
-def bucket() -> None:
-    """Manage buckets, bucket policies and quotas.
-
-    \b
-    Examples:
-      objstore-node bucket list
-      objstore-node bucket policy photos policy.json
-    """  # noqa: D301 - what click reads
+bucket: Final = command_group(
+    "bucket",
+    "Manage buckets, bucket policies and quotas.",
+    "bucket list",
+    "bucket policy photos policy.json",
+)
 
 
 @admin_command(bucket, "list", "List buckets.", "  objstore-node bucket list", reads=True)
-async def list_buckets(client: AdminClient, *, is_json: bool) -> None:
+async def list_buckets(client: api.Client, *, is_json: bool) -> None:
     names = await client.bucket_names()
     echo_response({"buckets": [{"name": name} for name in names]}, names, is_json=is_json)
 
 
 @admin_command(bucket, "add", "Create a bucket.", "  objstore-node bucket add photos")
 @click.argument("name")
-async def add_bucket(client: AdminClient, name: str) -> None:
+async def add_bucket(client: api.Client, name: str) -> None:
     await client.bucket("PUT", name)
 
 
 @admin_command(bucket, "remove", "Delete an empty bucket.", "  objstore-node bucket remove photos")
 @click.argument("name")
 @yes_option
-async def remove_bucket(client: AdminClient, name: str) -> None:
+async def remove_bucket(client: api.Client, name: str) -> None:
     confirm(f"This deletes the bucket {name} with its policy, settings and unfinished uploads.")
     await client.bucket("DELETE", name)
 
@@ -66,10 +62,8 @@ async def remove_bucket(client: AdminClient, name: str) -> None:
 @click.argument("file", required=False, type=click.File("rb"))
 @click.option("--remove", "removes", is_flag=True, help="Delete the bucket policy.")
 async def bucket_policy(
-    client: AdminClient, name: str, file: Any, *, removes: bool, is_json: bool
+    client: api.Client, name: str, file: Any, *, removes: bool, is_json: bool
 ) -> None:
-    from objstore.cli.admin.policies import send_policy  # noqa: PLC0415
-
     if file is not None and removes:
         raise click.UsageError("Use either FILE or --remove, not both.")
     if file is not None:
@@ -125,7 +119,7 @@ _quota_options: Final = option_group(
 )
 @click.argument("name")
 @_quota_options
-async def bucket_quota(client: AdminClient, /, name: str, *, is_json: bool, **given: Any) -> None:
+async def bucket_quota(client: api.Client, /, name: str, *, is_json: bool, **given: Any) -> None:
 
     async def read() -> dict[str, str]:
         return dict(
@@ -140,17 +134,13 @@ async def bucket_quota(client: AdminClient, /, name: str, *, is_json: bool, **gi
     await update_quota(read, write, is_json=is_json, **given)
 
 
-@click.group(short_help="Manage accounts (tenants).")
-def account() -> None:
-    """Manage accounts (tenants). Each account has its own buckets, users and policies.
-
-    Most deployments need only the root account, with policies that give its users access to buckets.
-
-    \b
-    Examples:
-      objstore-node account add newspaper
-      objstore-node account list
-    """  # noqa: D301 - what click reads
+account: Final = command_group(
+    "account",
+    "Manage accounts (tenants). Each account has its own buckets, users and policies.\n\nMost deployments need only the root "
+    "account, with policies that give its users access to buckets.",
+    "account add newspaper",
+    "account list",
+)
 
 
 @admin_command(
@@ -160,7 +150,7 @@ def account() -> None:
     "  objstore-node account add newspaper",
 )
 @click.argument("name")
-async def add_account(client: AdminClient, name: str, *, is_json: bool) -> None:
+async def add_account(client: api.Client, name: str, *, is_json: bool) -> None:
     print_key(
         await client("iam", "CreateAccount", AccountName=name), {"account": name}, is_json=is_json
     )
@@ -173,7 +163,7 @@ async def add_account(client: AdminClient, name: str, *, is_json: bool) -> None:
     "  objstore-node account list",
     reads=True,
 )
-async def list_accounts(client: AdminClient, *, is_json: bool) -> None:
+async def list_accounts(client: api.Client, *, is_json: bool) -> None:
     accounts, lines = [], []
     for found in await client.members("ListAccounts", "Accounts"):
         name, account_id = found.findtext("Name", ""), found.findtext("Id")
@@ -188,7 +178,7 @@ async def list_accounts(client: AdminClient, *, is_json: bool) -> None:
 )
 @click.argument("name")
 @yes_option
-async def remove_account(client: AdminClient, name: str) -> None:
+async def remove_account(client: api.Client, name: str) -> None:
     confirm(f"This deletes the account {name} and its root access keys.")
     await client("iam", "DeleteAccount", AccountName=name)
 
@@ -200,7 +190,7 @@ async def remove_account(client: AdminClient, name: str) -> None:
     "  objstore-node account add-key newspaper",
 )
 @click.argument("name")
-async def add_account_key(client: AdminClient, name: str, *, is_json: bool) -> None:
+async def add_account_key(client: api.Client, name: str, *, is_json: bool) -> None:
     print_key(
         await client("iam", "CreateAccountKey", AccountName=name),
         {"account": name},
@@ -217,7 +207,7 @@ async def add_account_key(client: AdminClient, name: str, *, is_json: bool) -> N
 @click.argument("name")
 @click.argument("access_key", metavar="KEY")
 @yes_option
-async def remove_account_key(client: AdminClient, name: str, access_key: str) -> None:
+async def remove_account_key(client: api.Client, name: str, access_key: str) -> None:
     confirm(f"This deletes the access key {access_key}. Clients that use it stop working.")
     await client("iam", "DeleteAccountKey", AccountName=name, AccessKeyId=access_key)
 
@@ -231,7 +221,7 @@ async def remove_account_key(client: AdminClient, name: str, access_key: str) ->
 )
 @click.argument("name")
 @_quota_options
-async def account_quota(client: AdminClient, /, name: str, *, is_json: bool, **given: Any) -> None:
+async def account_quota(client: api.Client, /, name: str, *, is_json: bool, **given: Any) -> None:
 
     async def read() -> dict[str, str]:
         response = await client("iam", "GetAccountQuota", AccountName=name)

@@ -1,4 +1,4 @@
-"""Commands for users, keys, policies and access decisions. Slow imports are deferred, so that `--help` is fast."""
+"""Commands for users, keys, policies and access decisions."""
 
 from __future__ import annotations
 
@@ -7,65 +7,63 @@ from urllib.parse import unquote
 
 import click
 
+from objstore.cli.admin import api
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options
 from objstore.cli.admin.command import admin_command
+from objstore.cli.admin.policies import (
+    all_policies,
+    attached_policies,
+    bucket_access,
+    built_in_named,
+    delete_policy,
+    find_arn,
+    label,
+    resolve,
+    send_policy,
+)
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
-from objstore.cli.options import hidden_alias, option_group
+from objstore.cli.options import command_group, hidden_alias, option_group
 from objstore.cli.output import echo, echo_json, echo_response
 
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
 
-    from objstore.cli.admin.client import AdminClient
-
 __all__ = ["access", "key", "policy", "user"]
 
 
-@click.group(short_help="Manage IAM users.")
-def user() -> None:
-    """Manage IAM users. A user signs requests with an access key and gets permissions from policies.
-
-    \b
-    Examples:
-      objstore-node user add backup --policy readwrite
-      objstore-node user list
-    """  # noqa: D301 - what click reads
+user: Final = command_group(
+    "user",
+    "Manage IAM users. A user signs requests with an access key and gets permissions from policies.",
+    "user add backup --policy readwrite",
+    "user list",
+)
 
 
-@click.group(short_help="Manage the access keys of users.")
-def key() -> None:
-    """Manage the access keys of users. To rotate a key, add a second one, switch clients to it, then remove the first.
-
-    \b
-    Examples:
-      objstore-node key add backup
-      objstore-node key remove backup AKIA...
-    """  # noqa: D301 - what click reads
+key: Final = command_group(
+    "key",
+    "Manage the access keys of users. To rotate a key, add a second one, switch clients to it, then remove the first.",
+    "key add backup",
+    "key remove backup AKIA...",
+)
 
 
-@click.group(short_help="Manage IAM policies.")
-def policy() -> None:
-    """Manage IAM policies. The built-in ones are readonly, readwrite, writeonly, consoleAdmin and several AWS managed policies.
-
-    Commands accept a policy's name or ARN. Use the ARN if one of your policies has the same name as a built-in one.
-
-    \b
-    Examples:
-      objstore-node policy list
-      objstore-node policy attach readonly --user backup
-    """  # noqa: D301 - what click reads
+policy: Final = command_group(
+    "policy",
+    "Manage IAM policies. The built-in ones are readonly, readwrite, writeonly, consoleAdmin and several AWS managed "
+    "policies.\n\nCommands accept a policy's name or ARN. Use the ARN if one of your policies has the same name as a built-in "
+    "one.",
+    "policy list",
+    "policy attach readonly --user backup",
+)
 
 
-@click.group(short_help="Find out why requests are allowed or denied.")
-def access() -> None:
-    """Find out why requests are allowed or denied.
-
-    \b
-    Examples:
-      objstore-node access denied
-      objstore-node access explain --user ann --action s3:GetObject photos/a.jpg
-    """  # noqa: D301 - what click reads
+access: Final = command_group(
+    "access",
+    "Find out why requests are allowed or denied.",
+    "access denied",
+    "access explain --user ann --action s3:GetObject photos/a.jpg",
+)
 
 
 @admin_command(
@@ -95,7 +93,7 @@ def access() -> None:
 @click.option("--read-only", is_flag=True, help="With --bucket, allow only listing and reading.")
 @key_options
 async def add_user(
-    client: AdminClient,
+    client: api.Client,
     /,
     *,
     name: str,
@@ -105,8 +103,6 @@ async def add_user(
     is_json: bool,
     **credentials: Any,
 ) -> None:
-    from objstore.cli.admin.policies import all_policies, bucket_access, resolve  # noqa: PLC0415
-
     if read_only and not buckets:
         raise click.UsageError(
             "--read-only needs --bucket. For all buckets, use --policy readonly."
@@ -139,20 +135,18 @@ async def add_user(
 @admin_command(
     user, "list", "List users and their policies.", "  objstore-node user list", reads=True
 )
-async def list_users(client: AdminClient, *, is_json: bool) -> None:
-    from objstore.cli.admin import policies  # noqa: PLC0415
-
+async def list_users(client: api.Client, *, is_json: bool) -> None:
     users, lines = [], []
     for found in await client.members("ListUsers", "Users"):
         name = found.findtext("UserName", "")
-        arns = await policies.attached_policies(client, name)
+        arns = await attached_policies(client, name)
         inlines = [
             one.text or ""
             for one in await client.members("ListUserPolicies", "PolicyNames", UserName=name)
         ]
-        labels = list(map(policies.label, arns))
+        labels = list(map(label, arns))
         for inline in inlines:
-            is_ambiguous = inline in labels or policies.built_in_named(inline)
+            is_ambiguous = inline in labels or built_in_named(inline)
             labels.append(f"{inline} (inline)" if is_ambiguous else inline)
         users.append(
             _fields(found, name="UserName", arn="Arn")
@@ -175,12 +169,12 @@ def _fields(element: Element, **tags: str) -> dict[str, str]:
 )
 @click.argument("name")
 @yes_option
-async def remove_user(client: AdminClient, name: str) -> None:
+async def remove_user(client: api.Client, name: str) -> None:
     confirm(f"This deletes the user {name} and all of the user's access keys.")
     await _delete_user(client, name)
 
 
-async def _delete_user(client: AdminClient, name: str) -> None:
+async def _delete_user(client: api.Client, name: str) -> None:
     """Delete a user and what it holds. The first attempt shows a missing permission before anything is lost."""
     try:
         await client("iam", "DeleteUser", UserName=name)
@@ -220,7 +214,7 @@ async def _delete_user(client: AdminClient, name: str) -> None:
 @click.argument("user_name", metavar="USER")
 @key_options
 async def add_key(
-    client: AdminClient, /, user_name: str, *, is_json: bool, **credentials: Any
+    client: api.Client, /, user_name: str, *, is_json: bool, **credentials: Any
 ) -> None:
     await create_key(client, user_name, chosen_key(**credentials), is_json=is_json)
 
@@ -229,7 +223,7 @@ async def add_key(
     key, "list", "List a user's access keys.", "  objstore-node key list backup", reads=True
 )
 @click.argument("user_name", metavar="USER")
-async def list_keys(client: AdminClient, user_name: str, *, is_json: bool) -> None:
+async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> None:
     found = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name)
     keys = [
         _fields(one, access_key="AccessKeyId", status="Status", created="CreateDate")
@@ -247,13 +241,13 @@ async def list_keys(client: AdminClient, user_name: str, *, is_json: bool) -> No
 @click.argument("user_name", metavar="USER")
 @click.argument("access_key", metavar="KEY")
 @yes_option
-async def remove_key(client: AdminClient, user_name: str, access_key: str) -> None:
+async def remove_key(client: api.Client, user_name: str, access_key: str) -> None:
     confirm(f"This deletes the access key {access_key}. Clients that use it stop working.")
     await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
 
 
 @admin_command(policy, "list", "List all policies.", "  objstore-node policy list", reads=True)
-async def list_policies(client: AdminClient, *, is_json: bool) -> None:
+async def list_policies(client: api.Client, *, is_json: bool) -> None:
     found = [
         _fields(one, name="PolicyName", arn="Arn")
         for one in await client.members("ListPolicies", "Policies")
@@ -278,10 +272,8 @@ _inline_option: Final = click.option(
 @click.argument("name", metavar="POLICY")
 @_inline_option
 async def show_policy(
-    client: AdminClient, name: str, user_name: str | None, *, is_json: bool
+    client: api.Client, name: str, user_name: str | None, *, is_json: bool
 ) -> None:
-    from objstore.cli.admin.policies import find_arn  # noqa: PLC0415
-
     del is_json  # The document is JSON anyway.
     if user_name is None:
         arn = await find_arn(client, name)
@@ -307,9 +299,7 @@ async def show_policy(
 @click.argument("name", metavar="POLICY")
 @_inline_option
 @yes_option
-async def remove_policy(client: AdminClient, name: str, user_name: str | None) -> None:
-    from objstore.cli.admin.policies import delete_policy, find_arn  # noqa: PLC0415
-
+async def remove_policy(client: api.Client, name: str, user_name: str | None) -> None:
     arn = None if user_name is not None else await find_arn(client, name)
     confirm(f"This deletes the policy {name}.")
     if arn is None:
@@ -326,9 +316,7 @@ async def remove_policy(client: AdminClient, name: str, user_name: str | None) -
 )
 @click.argument("name")
 @click.argument("file", type=click.File("rb"))
-async def add_policy(client: AdminClient, name: str, file: Any) -> None:
-    from objstore.cli.admin.policies import built_in_named, send_policy  # noqa: PLC0415
-
+async def add_policy(client: api.Client, name: str, file: Any) -> None:
     await send_policy(
         file, lambda text: client("iam", "CreatePolicy", PolicyName=name, PolicyDocument=text)
     )
@@ -357,9 +345,7 @@ def _user_and_policy(first: str, second: str | None, user_name: str | None) -> t
     "  objstore-node policy attach readonly --user backup",
 )
 @_attachment
-async def attach_policy(client: AdminClient, /, **given: Any) -> None:
-    from objstore.cli.admin.policies import find_arn  # noqa: PLC0415
-
+async def attach_policy(client: api.Client, /, **given: Any) -> None:
     user_name, name = _user_and_policy(**given)
     arn = await find_arn(client, name)
     await client("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
@@ -372,9 +358,7 @@ async def attach_policy(client: AdminClient, /, **given: Any) -> None:
     "  objstore-node policy detach readonly --user backup",
 )
 @_attachment
-async def detach_policy(client: AdminClient, /, **given: Any) -> None:
-    from objstore.cli.admin.policies import attached_policies, resolve  # noqa: PLC0415
-
+async def detach_policy(client: api.Client, /, **given: Any) -> None:
     user_name, name = _user_and_policy(**given)
     attached = await attached_policies(client, user_name)
     arn = resolve(name, attached, missing=f"is not attached to user {user_name}")
@@ -398,7 +382,7 @@ async def detach_policy(client: AdminClient, /, **given: Any) -> None:
 @click.option("--action", required=True, metavar="ACTION", help="IAM action, such as s3:GetObject.")
 @click.argument("resource", metavar="BUCKET[/KEY]")
 async def explain(
-    client: AdminClient, user_name: str, action: str, resource: str, *, is_json: bool
+    client: api.Client, user_name: str, action: str, resource: str, *, is_json: bool
 ) -> int:
     identity = await client("sts", "GetCallerIdentity")
     account = identity.findtext(".//Account", "")
@@ -432,7 +416,7 @@ async def explain(
     "  objstore-node access denied",
     reads=True,
 )
-async def denied(client: AdminClient, *, is_json: bool) -> None:
+async def denied(client: api.Client, *, is_json: bool) -> None:
     found = await client.members("ListRefusedRequests", "RefusedRequests")
     rows = [
         _fields(

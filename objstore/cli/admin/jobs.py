@@ -13,7 +13,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.healing import work_text
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import command_group, hidden_alias
 from objstore.cli.output import echo_response
 
 __all__ = ["job", "paused_note", "resume"]
@@ -21,15 +21,9 @@ __all__ = ["job", "paused_note", "resume"]
 _KINDS: Final = ("lifecycle", "replication", "notifications")
 
 
-@click.group(short_help="Show background work and its progress, or resume it.")
-def job() -> None:
-    """Show background work and its progress, or resume it.
-
-    \b
-    Examples:
-      objstore-node job list
-      objstore-node job resume all
-    """  # noqa: D301 - what click reads
+job: Final = command_group(
+    "job", "Show background work and its progress, or resume it.", "job list", "job resume all"
+)
 
 
 @admin_command(

@@ -9,6 +9,7 @@ import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.options import command_group
 from objstore.cli.output import echo, echo_response
 
 __all__ = ["ldap"]
@@ -18,15 +19,12 @@ _USER: Final = click.option("--user", default="", metavar="NAME|DN", help="LDAP 
 _GROUP: Final = click.option("--group", default="", metavar="DN", help="LDAP group.")
 
 
-@click.group(short_help="Test LDAP sign-in, and attach policies to LDAP users and groups.")
-def ldap() -> None:
-    """Test LDAP sign-in, and attach policies to LDAP users and groups. The `ldap_*` settings name the directory.
-
-    \b
-    Examples:
-      objstore-node ldap attach readwrite --group cn=staff,dc=example,dc=com
-      objstore-node ldap test alice
-    """  # noqa: D301 - click needs the backspace
+ldap: Final = command_group(
+    "ldap",
+    "Test LDAP sign-in, and attach policies to LDAP users and groups. The `ldap_*` settings name the directory.",
+    "ldap attach readwrite --group cn=staff,dc=example,dc=com",
+    "ldap test alice",
+)
 
 
 @admin_command(

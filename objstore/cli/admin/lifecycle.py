@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from typing import Any, BinaryIO, Final
 
@@ -11,8 +10,8 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.options import hidden_flag
-from objstore.cli.output import echo_response, format_size
+from objstore.cli.options import command_group, hidden_flag
+from objstore.cli.output import echo_response, format_size, show_progress
 from objstore.model.plural import counted
 
 __all__ = ["lifecycle"]
@@ -30,14 +29,11 @@ _ACTIONS: Final = {
 }
 
 
-@click.group(short_help="Preview what lifecycle rules would delete.")
-def lifecycle() -> None:
-    """Preview what lifecycle rules would delete. Save the rules with any S3 client or in the console.
-
-    \b
-    Examples:
-      objstore-node lifecycle preview logs --rules rules.json
-    """  # noqa: D301 - what click reads
+lifecycle: Final = command_group(
+    "lifecycle",
+    "Preview what lifecycle rules would delete. Save the rules with any S3 client or in the console.",
+    "lifecycle preview logs --rules rules.json",
+)
 
 
 @admin_command(
@@ -99,7 +95,6 @@ async def _scan(client: api.Client, request: dict[str, Any]) -> dict[str, Any]:
     totals: dict[tuple[str, str, str], dict[str, Any]] = {}
     scanned, pages = 0, 0
     after: str | None = ""
-    is_terminal = sys.stderr.isatty()
     while after is not None:
         page = await api.post(
             client, api.LifecyclePreview, "lifecycle-preview", **request, after=after
@@ -112,9 +107,7 @@ async def _scan(client: api.Client, request: dict[str, Any]) -> dict[str, Any]:
                 total[name] += row[name]
             del total["samples"][request["samples"] :]
         progress = f"Examined {scanned:,} versions and uploads so far"
-        if is_terminal:
-            click.echo(f"\r\x1b[K{progress if after else ''}", nl=False, err=True)
-        elif after and pages % 20 == 1:
+        if not show_progress(progress if after else "") and after and pages % 20 == 1:
             click.echo(progress, err=True)
     results = [totals[group] for group in sorted(totals)]
     return {"bucket": request["bucket"], "at": page.at, "scanned": scanned, "results": results}

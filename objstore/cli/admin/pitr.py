@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
-import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -17,8 +16,8 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
-from objstore.cli.options import Parsed, duration, option_group
-from objstore.cli.output import echo_response, format_size
+from objstore.cli.options import Parsed, command_group, duration, option_group
+from objstore.cli.output import echo_response, format_size, show_progress
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
@@ -64,18 +63,14 @@ def _time(text: str) -> str:
     return datetime.fromtimestamp(max(0, SystemClock().now() / 1000 - age_s), UTC).isoformat()
 
 
-@click.group(short_help="Undo deletions and overwrites: restore to a point in time.")
-def pitr() -> None:
-    """Point-in-time restore: undo deletions and overwrites by returning a bucket or a prefix to an earlier time.
-
-    The bucket must have had versioning or a restore window at that time. Otherwise you need a snapshot (`snapshot
-    restore`) or a backup (`objstore-node restore`).
-
-    \b
-    Examples:
-      objstore-node pitr window photos 7d
-      objstore-node pitr restore photos --at "10m ago" --prefix cat.jpg
-    """  # noqa: D301 - what click reads
+pitr: Final = command_group(
+    "pitr",
+    "Undo deletions and overwrites: restore to a point in time. A bucket or a prefix returns to its "
+    "earlier state.\n\nThe bucket must have had versioning or a restore window at that "
+    "time. Otherwise you need a snapshot (`snapshot restore`) or a backup (`objstore-node restore`).",
+    "pitr window photos 7d",
+    'pitr restore photos --at "10m ago" --prefix cat.jpg',
+)
 
 
 @admin_command(
@@ -207,16 +202,16 @@ def _path(name: str) -> str:
 async def _wait(client: api.Client, run: api.Restore) -> api.Restore:
     """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
     await client.run_job("restore", run.id)
-    clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
+    error = ""
     while run.state == "running":
         if run.error not in {"", error}:
-            click.echo(f"{clear}Retrying: {run.error}", err=True)
+            show_progress()
+            click.echo(f"Retrying: {run.error}", err=True)
         error = run.error
-        if clear:
-            click.echo(f"{clear}{_PHASES[run.phase]}: {_counts(run)}", nl=False, err=True)
+        show_progress(f"{_PHASES[run.phase]}: {_counts(run)}")
         await asyncio.sleep(_POLL_S)
         run = await api.get(client, api.AnyRestore, _path(run.id), bucket=run.bucket)
-    click.echo(clear, nl=False, err=True)
+    show_progress()
     return run
 
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import BinaryIO, Final
 
-from objstore.cli.admin.client import AdminClient
+from objstore.cli.admin import api
 from objstore.cli.errors import RequestError
 from objstore.config.text import decode, name_odd_character, plain
 from objstore.iam.builtin_policies import READY_MADE
@@ -40,17 +40,17 @@ _WRITING: Final = (
 _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
 
-async def all_policies(client: AdminClient) -> list[str]:
+async def all_policies(client: api.Client) -> list[str]:
     """Return the ARNs of the built-in policies and of the account's own."""
     return [one.findtext("Arn", "") for one in await client.members("ListPolicies", "Policies")]
 
 
-async def find_arn(client: AdminClient, text: str) -> str:
+async def find_arn(client: api.Client, text: str) -> str:
     """Return the ARN of the policy that a name means. An ARN needs no permission to list policies."""
     return text if text.startswith("arn:") else resolve(text, await all_policies(client))
 
 
-async def delete_policy(client: AdminClient, arn: str) -> None:
+async def delete_policy(client: api.Client, arn: str) -> None:
     """Delete a policy. Its other versions are deleted only if they are the last obstacle."""
     if arn in READY_MADE:
         raise RequestError(
@@ -93,7 +93,7 @@ def bucket_access(buckets: Sequence[str], *, may_write: bool) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
 
 
-async def attached_policies(client: AdminClient, user: str) -> list[str]:
+async def attached_policies(client: api.Client, user: str) -> list[str]:
     """Return the ARNs of the policies attached to a user."""
     found = await client.members("ListAttachedUserPolicies", "AttachedPolicies", UserName=user)
     return [one.findtext("PolicyArn", "") for one in found]

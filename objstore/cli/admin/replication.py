@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -16,7 +15,8 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
-from objstore.cli.output import echo, echo_response, echo_row, format_size
+from objstore.cli.options import command_group
+from objstore.cli.output import echo, echo_response, echo_row, format_size, show_progress
 from objstore.model.plural import counted
 
 __all__ = ["replication"]
@@ -44,15 +44,12 @@ _destination_option: Final = click.option(
 )
 
 
-@click.group(short_help="Check, resync and verify bucket replication.")
-def replication() -> None:
-    """Check, resync and verify bucket replication. To set it up, use `target add` and S3's PutBucketReplication.
-
-    \b
-    Examples:
-      objstore-node replication status photos
-      objstore-node replication verify photos
-    """  # noqa: D301 - what click reads
+replication: Final = command_group(
+    "replication",
+    "Check, resync and verify bucket replication. To set it up, use `target add` and S3's PutBucketReplication.",
+    "replication status photos",
+    "replication verify photos",
+)
 
 
 def _path(bucket: str) -> str:
@@ -174,7 +171,6 @@ class _Run:
         self._counts = Counter(verified=0, verified_bytes=0, not_covered=0, failed=0)
         self._kinds: Counter[str] = Counter()
         self._listed: Counter[str] = Counter()
-        self._clear = "\r\x1b[K" if sys.stderr.isatty() else ""
         self._logged_s = time.monotonic()
         self.error = ""
 
@@ -187,7 +183,7 @@ class _Run:
             self._counts.update(verified=step.verified, verified_bytes=step.verified_bytes)
             self._counts.update(not_covered=step.not_covered, failed=len(step.failures))
             self._listed[step.phase] += step.listed
-            click.echo(self._clear, nl=False, err=True)
+            show_progress()
             for one, row in api.rows(step, "failures", step.failures):
                 self._kinds.update(one.differences)
                 name = f"{one.key} ({one.version_id})" if one.version_id else one.key
@@ -196,7 +192,7 @@ class _Run:
 
     def summarize(self) -> int:
         """Return the exit code."""
-        click.echo(self._clear, nl=False, err=True)
+        show_progress()
         counts, name = self._counts, self._destination
         line = f"{name}: verified {counted(counts['verified'], 'version')} ({format_size(counts['verified_bytes'])})."
         if self._kinds or not self.error:
@@ -219,7 +215,8 @@ class _Run:
         echo_row(row, line, is_json=self._is_json)
 
     def _show_progress(self, phase: str) -> None:
-        if self._clear or time.monotonic() > self._logged_s + _LOG_EVERY_S:
-            self._logged_s, size = time.monotonic(), format_size(self._counts["verified_bytes"])
-            line = f"{self._listed[phase]:,} {phase} versions, {size} verified, {self._counts['failed']:,} differ"
-            click.echo(line, nl=not self._clear, err=True)
+        size = format_size(self._counts["verified_bytes"])
+        line = f"{self._listed[phase]:,} {phase} versions, {size} verified, {self._counts['failed']:,} differ"
+        if not show_progress(line) and time.monotonic() > self._logged_s + _LOG_EVERY_S:
+            self._logged_s = time.monotonic()
+            click.echo(line, err=True)

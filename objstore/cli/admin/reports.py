@@ -10,7 +10,7 @@ import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import command_group, hidden_alias
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
@@ -19,14 +19,11 @@ __all__ = ["report", "reports"]
 _POLL_S: Final = 0.5
 
 
-@click.group(short_help="Show the status of access logs and inventory, or start a report.")
-def report() -> None:
-    """Show the status of access logs and inventory, or start a report. Configure both with any S3 client or in the console.
-
-    \b
-    Examples:
-      objstore-node report status photos
-    """  # noqa: D301 - what click reads
+report: Final = command_group(
+    "report",
+    "Show the status of access logs and inventory, or start a report. Configure both with any S3 client or in the console.",
+    "report status photos",
+)
 
 
 @admin_command(

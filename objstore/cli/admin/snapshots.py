@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -14,7 +14,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import restore_options, run_restore
 from objstore.cli.confirmation import confirm, will_ask, yes_option
-from objstore.cli.options import duration, hidden_alias
+from objstore.cli.options import command_group, duration, hidden_alias
 from objstore.cli.output import echo, echo_response, echo_row, format_size
 from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
@@ -25,16 +25,14 @@ _bucket = click.argument("bucket")
 _snapshot = click.argument("name", metavar="SNAPSHOT")
 
 
-@click.group(short_help="Take, compare, restore and schedule bucket snapshots.")
-def snapshot() -> None:
-    """Manage bucket snapshots: read-only states of a bucket that share their data with it. SNAPSHOT is a name or an ID.
-
-    \b
-    Examples:
-      objstore-node snapshot add photos before-cleanup
-      objstore-node snapshot diff photos before-cleanup
-      objstore-node snapshot restore photos before-cleanup --dry-run
-    """  # noqa: D301 - what click reads
+snapshot: Final = command_group(
+    "snapshot",
+    "Take, compare, restore and schedule bucket snapshots. A snapshot is a read-only state of a bucket that shares "
+    "its data with it. SNAPSHOT is a name or an ID.",
+    "snapshot add photos before-cleanup",
+    "snapshot diff photos before-cleanup",
+    "snapshot restore photos before-cleanup --dry-run",
+)
 
 
 @admin_command(
@@ -187,15 +185,13 @@ async def credentials(
     echo_response(found, lines, is_json=is_json or form == "json")
 
 
-@snapshot.group(short_help="Take snapshots periodically, and delete the old ones.")
-def schedule() -> None:
-    """Manage snapshot schedules. A schedule takes one snapshot in each period, and deletes only its own snapshots.
-
-    \b
-    Examples:
-      objstore-node snapshot schedule set photos hourly --every 1h --keep 24
-      objstore-node snapshot schedule list photos
-    """  # noqa: D301 - what click reads
+schedule: Final = command_group(
+    "schedule",
+    "Take snapshots periodically, and delete the old ones. A schedule deletes only its own snapshots.",
+    "snapshot schedule set photos hourly --every 1h --keep 24",
+    "snapshot schedule list photos",
+)
+snapshot.add_command(schedule)
 
 
 @admin_command(

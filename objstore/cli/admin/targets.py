@@ -13,6 +13,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
+from objstore.cli.options import command_group
 from objstore.cli.output import echo, echo_response
 from objstore.config.text import decode, plain
 
@@ -21,15 +22,12 @@ __all__ = ["target"]
 _FILE_BYTES_MAX: Final = 256 * 1024
 
 
-@click.group(short_help="Manage the targets of notifications and replication.")
-def target() -> None:
-    """Manage the targets of notifications and replication. Bucket owners refer to a target by its ARN.
-
-    \b
-    Examples:
-      objstore-node target add thumbnails webhook https://hooks.example.com/events
-      objstore-node target list
-    """  # noqa: D301 - what click reads
+target: Final = command_group(
+    "target",
+    "Manage the targets of notifications and replication. Bucket owners refer to a target by its ARN.",
+    "target add thumbnails webhook https://hooks.example.com/events",
+    "target list",
+)
 
 
 @admin_command(

@@ -18,7 +18,7 @@ from objstore.cli.admin.pitr import change_lines
 from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
-from objstore.cli.options import duration, hidden_alias
+from objstore.cli.options import command_group, duration, hidden_alias
 from objstore.cli.output import echo, echo_response, restrict_output_file
 
 __all__ = ["warehouse"]
@@ -40,15 +40,12 @@ _client_option: Final = click.option(
 )
 
 
-@click.group(short_help="Keep Apache Iceberg tables in a bucket.")
-def warehouse() -> None:
-    """Keep Apache Iceberg tables in a bucket. The server is the REST catalog of each warehouse.
-
-    \b
-    Examples:
-      objstore-node warehouse add lake
-      objstore-node warehouse show lake
-    """  # noqa: D301 - what click reads
+warehouse: Final = command_group(
+    "warehouse",
+    "Keep Apache Iceberg tables in a bucket. The server is the REST catalog of each warehouse.",
+    "warehouse add lake",
+    "warehouse show lake",
+)
 
 
 @admin_command(

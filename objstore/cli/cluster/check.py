@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
-import click
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_json, show_progress
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
@@ -28,7 +26,6 @@ def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None)
 
 async def _check(node: Client) -> StoreCheck:
     result, drives, findings = StoreCheck([]), dict[str, CheckedDirectory](), Counter[str]()
-    is_shown = sys.stderr.isatty()
     request, partitions = CheckRequest(), 1
     while request.partition < partitions:
         seen = await SLICE.call(node, request)
@@ -41,12 +38,9 @@ async def _check(node: Client) -> StoreCheck:
         request = CheckRequest(
             request.partition if seen.after else PartitionId(request.partition + 1), seen.after
         )
-        if is_shown:
-            shards = sum(drive.shards for drive in drives.values())
-            text = f"{request.partition} of {partitions} partitions, {shards:,} shards verified"
-            click.echo(f"\r\x1b[2K{text}", nl=False, err=True)
-    if is_shown:
-        click.echo("\r\x1b[2K", nl=False, err=True)
+        shards = sum(drive.shards for drive in drives.values())
+        show_progress(f"{request.partition} of {partitions} partitions, {shards:,} shards verified")
+    show_progress()
     result.findings = [f"{count} {text}" for text, count in findings.items()]
     result.directories = [drives[place] for place in sorted(drives)]
     return result

@@ -15,6 +15,7 @@ from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import print_failure, print_startup_error
 from objstore.cli.options import (
     PATH,
+    command_group,
     config_option,
     duration,
     hidden_alias,
@@ -249,17 +250,12 @@ def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command]
     return decorate
 
 
-@click.group(short_help="Manage a cluster of several nodes.")
-def cluster() -> None:
-    """Manage a cluster of several nodes.
-
-    docs/cluster.md explains how to start a cluster, change it and recover it.
-
-    \b
-    Examples:
-      objstore-node cluster secret > cluster.key
-      objstore-node cluster status
-    """  # noqa: D301 - what click reads
+cluster: Final = command_group(
+    "cluster",
+    "Manage a cluster of several nodes.\n\ndocs/cluster.md explains how to start a cluster, change it and recover it.",
+    "cluster secret > cluster.key",
+    "cluster status",
+)
 
 
 @cluster.command(help=_HELP_OF_GENERATION, short_help="Generate the cluster secret.")
@@ -394,14 +390,12 @@ def resume(target: _Node, *, is_json: bool) -> int:
     return _change(target, is_json=is_json, pace=outlook.pace or THROTTLE_DEFAULT)
 
 
-@cluster.group("control-store", short_help="Save or load the control store, without objects.")
-def control_store() -> None:
-    """Save the control store to a file, or load it from one. For a backup with objects, use `objstore-node backup`.
-
-    \b
-    Example:
-      objstore-node cluster control-store save cluster.bak
-    """  # noqa: D301 - what click reads
+control_store: Final = command_group(
+    "control-store",
+    "Save or load the control store, without objects. For a backup with objects, use `objstore-node backup`.",
+    "cluster control-store save cluster.bak",
+)
+cluster.add_command(control_store)
 
 
 @control_store.command(help=_HELP_OF_BACKUP, short_help="Save the control store to a file.")
