@@ -18,7 +18,8 @@ __all__ = ["clock"]
     "Compare the system clock with the trusted time.\n\n"
     "Object lock and lifecycle rules use the trusted time, which does not follow a jump of the system clock.\n\n"
     "Exit code: 0 the clock is trusted; 1 it is not, or a node did not respond.",
-    "  objstore-node clock\n  objstore-node clock --accept",
+    "clock",
+    "clock --accept",
     reads=lambda given: not given["accepts"],
 )
 @click.option(

@@ -37,9 +37,7 @@ master_key: Final = command_group(
 )
 
 
-@admin_command(
-    master_key, "list", "List the master keys.", "  objstore-node master-key list", reads=True
-)
+@admin_command(master_key, "list", "List the master keys.", "master-key list", reads=True)
 async def list_keys(client: api.Client, *, is_json: bool) -> None:
     state = await _state(client)
     echo_response({"keys": api.raw(state)["keys"]}, _key_lines(state.keys), is_json=is_json)
@@ -49,7 +47,7 @@ async def list_keys(client: api.Client, *, is_json: bool) -> None:
     master_key,
     "add",
     "Create a master key for SSE-KMS, and print its ARN.",
-    "  objstore-node master-key add invoices",
+    "master-key add invoices",
 )
 @click.argument("name")
 async def create(client: api.Client, name: str, *, is_json: bool) -> None:
@@ -62,7 +60,8 @@ async def create(client: api.Client, name: str, *, is_json: bool) -> None:
     "rotate",
     "Add a version to a master key, and rewrap its data keys.\n\n"
     "Without NAME, the default key is rotated. Object data is not rewritten, and older versions are kept.",
-    "  objstore-node master-key rotate\n  objstore-node master-key rotate invoices",
+    "master-key rotate",
+    "master-key rotate invoices",
 )
 @click.argument("name", required=False)
 async def rotate(client: api.Client, name: str | None, *, is_json: bool) -> int:
@@ -77,7 +76,7 @@ async def rotate(client: api.Client, name: str | None, *, is_json: bool) -> int:
     master_key,
     "rewrap",
     "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
-    "  objstore-node master-key rewrap",
+    "master-key rewrap",
 )
 async def rewrap(client: api.Client, *, is_json: bool) -> int:
     await client.api("POST", "master-keys/rewrap", {})
@@ -91,7 +90,7 @@ async def rewrap(client: api.Client, *, is_json: bool) -> int:
     "protect",
     "Move existing master keys to the configured secret key or Vault.\n\n"
     "First set kms_secret_key_file or vault_address on all nodes, and restart them.",
-    "  objstore-node master-key protect",
+    "master-key protect",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation. A script must pass this.")
 async def protect(client: api.Client, *, yes: bool, is_json: bool) -> int:
@@ -108,7 +107,7 @@ async def protect(client: api.Client, *, yes: bool, is_json: bool) -> int:
     master_key,
     "status",
     "Show the protection of the keys, Vault's state and the rewrap job.\n\nExit code: 0 no problems; 1 problems are listed.",
-    "  objstore-node master-key status --wait",
+    "master-key status --wait",
     reads=True,
 )
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from copy import copy
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -24,6 +24,7 @@ __all__ = [
     "hidden_flag",
     "json_option",
     "option_group",
+    "with_examples",
 ]
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -78,11 +79,16 @@ def duration(low_s: float = 0, high_s: float = math.inf, *, is_whole: bool = Fal
     return Parsed("DURATION", parse)
 
 
+def with_examples(text: str, examples: Iterable[str]) -> str:
+    """Return a help text that ends with these command lines. One that does not name the program is appended to its name."""
+    lines = (line if "objstore-node" in line else f"objstore-node {line}" for line in examples)
+    return "\n  ".join([f"{text}\n\n\b\nExamples:", *lines])
+
+
 def command_group(name: str, text: str, *examples: str) -> click.Group:
-    """Return a group whose help has these command lines as examples. The first sentence of `text` is its summary."""
-    lines = "".join(f"\n  objstore-node {example}" for example in examples)
+    """Return a group of commands. The first sentence of `text` is its summary."""
     summary = re.split(r"(?<=\.)\s", text)[0]
-    return click.Group(name, help=f"{text}\n\n\b\nExamples:{lines}", short_help=summary)
+    return click.Group(name, help=with_examples(text, examples), short_help=summary)
 
 
 def option_group(*options: Callable[[Any], Any]) -> Callable[[_Function], _Function]:

@@ -42,7 +42,7 @@ scrub: Final = command_group(
     scrub,
     "status",
     f"Show the progress and the results of the scrub.\n\n{_EXIT_CODES}",
-    "  objstore-node scrub status",
+    "scrub status",
     reads=True,
 )
 @_with_wait
@@ -64,7 +64,8 @@ async def status(client: api.Client, *, wait: bool, is_json: bool) -> int:
     "start",
     "Start a pass over the whole store, or over one bucket.\n\nA paused scrub is resumed. "
     "With --wait, the exit code is 1 if the pass did not complete or found unrecoverable objects.",
-    "  objstore-node scrub start\n  objstore-node scrub start photos --wait",
+    "scrub start",
+    "scrub start photos --wait",
 )
 @click.argument("bucket", default="")
 @_with_wait
@@ -84,7 +85,7 @@ async def start(client: api.Client, bucket: str, *, wait: bool, is_json: bool) -
 
 
 def _add_command(action: str, summary: str) -> None:
-    @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
+    @admin_command(scrub, action, summary, f"scrub {action}")
     async def command(client: api.Client, *, is_json: bool) -> None:
         found = await api.post(client, api.ScrubStatus, "scrub", action=action)
         echo_response(found, _status_lines(found), is_json=is_json)
@@ -100,7 +101,7 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
     "list",
     "List the damaged objects that the scrub cannot repair.\n\n"
     "Exit code: 0 there are none; 1 objects are listed, or the list is incomplete.",
-    "  objstore-node scrub list",
+    "scrub list",
     reads=True,
 )
 async def list_unrecoverable(client: api.Client, *, is_json: bool) -> int:
@@ -128,7 +129,7 @@ async def list_unrecoverable(client: api.Client, *, is_json: bool) -> int:
     "dismiss",
     "Accept the loss of damaged versions that are no longer current.\n\nThey stay stored and unreadable, but raise no alarm. "
     "Use it for versions that object lock, a restore window or a snapshot keeps.",
-    "  objstore-node scrub dismiss photos cat.jpg",
+    "scrub dismiss photos cat.jpg",
 )
 @click.argument("bucket")
 @click.argument("key")

@@ -35,7 +35,8 @@ _TRANSIENT_CODES: Final = frozenset(
     "With --token-file, the next run continues where this one stopped. If changes are no longer available, the command reports "
     "a gap and continues at the present. It retries while the server is unreachable. --json prints one JSON object per line.\n\n"
     "Exit code with --once: 0 done; 1 error; 3 there was a gap.",
-    "  objstore-node watch photos\n  objstore-node watch photos --prefix 2026/ --json --token-file photos.token",
+    "watch photos",
+    "watch photos --prefix 2026/ --json --token-file photos.token",
     reads=True,
 )
 @click.argument("bucket")

@@ -124,10 +124,10 @@ def _option_rows(command: click.Command) -> dict[str, str]:
 
 
 def _alias_rows(visible: dict[str, click.Command]) -> Iterator[str]:
-    names = {command.callback: name for name, command in visible.items()}
+    names = {command.callback or command.help: name for name, command in visible.items()}
     for name, command in commands():
-        if command.hidden and command.callback in names:
-            yield f"| `{name}` | `{names[command.callback]}` |"
+        if command.hidden and (current := names.get(command.callback or command.help)):
+            yield f"| `{name}` | `{current}` |"
     for name, command in visible.items():
         options = [one for one in command.params if isinstance(one, click.Option)]
         flags = {one.name: one.opts[0] for one in options if not one.hidden}

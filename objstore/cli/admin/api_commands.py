@@ -35,7 +35,7 @@ _top: Final = click.Group()
     _top,
     "locate",
     "Show where an object is stored: partition, drives and shard states.",
-    "  objstore-node locate photos 2026/cat.jpg",
+    "locate photos 2026/cat.jpg",
     reads=True,
 )
 @click.argument("bucket")
@@ -84,7 +84,7 @@ def _placement_lines(found: api.Explanation, places: Mapping[str, str]) -> Itera
     "status",
     "Show drive health, logical and physical bytes, problems, background jobs and policy warnings.\n\n"
     "Exit code: 0 no problems; 1 problems are listed.",
-    "  objstore-node status",
+    "status",
     reads=True,
 )
 async def status(client: api.Client, *, is_json: bool) -> int:
@@ -104,6 +104,8 @@ async def status(client: api.Client, *, is_json: bool) -> int:
         "fault_tolerance": tolerance
     }
     echo_response(api.raw(cluster) | api.raw(activity) | space | more, lines, is_json=is_json)
+    if client.has_store_open:
+        echo("No server is running. This is the state of the stopped store.", err=True)
     return int(bool(cluster.problems))
 
 
@@ -152,7 +154,8 @@ def _status_lines(
     _top,
     "search",
     "Search a bucket or prefix by name, or list its newest or largest objects.",
-    "  objstore-node search photos --order largest\n  objstore-node search photos 2026/ --contains cat",
+    "search photos --order largest",
+    "search photos 2026/ --contains cat",
     reads=True,
 )
 @click.argument("bucket")
@@ -195,12 +198,7 @@ share: Final = command_group(
 )
 
 
-@admin_command(
-    share,
-    "add",
-    "Create a share link for an object.",
-    "  objstore-node share add photos 2026/cat.jpg",
-)
+@admin_command(share, "add", "Create a share link for an object.", "share add photos 2026/cat.jpg")
 @click.argument("bucket")
 @click.argument("key")
 @click.option(
@@ -218,7 +216,7 @@ async def share_add(
     echo_response(link, [link.url], is_json=is_json)
 
 
-@admin_command(share, "list", "List active share links.", "  objstore-node share list", reads=True)
+@admin_command(share, "list", "List active share links.", "share list", reads=True)
 async def share_list(client: api.Client, *, is_json: bool) -> None:
     found = await api.get(client, api.Shares, "shares")
     lines = [
@@ -227,9 +225,7 @@ async def share_list(client: api.Client, *, is_json: bool) -> None:
     echo_response(found, lines, is_json=is_json)
 
 
-@admin_command(
-    share, "remove", "Revoke a share link.", "  objstore-node share remove SHAREABCDEFGHIJKL"
-)
+@admin_command(share, "remove", "Revoke a share link.", "share remove SHAREABCDEFGHIJKL")
 @click.argument("name", metavar="ID")
 async def share_remove(client: api.Client, name: str) -> None:
     await client.api("DELETE", f"shares/{quote(name, safe='')}")

@@ -30,19 +30,19 @@ bucket: Final = command_group(
 )
 
 
-@admin_command(bucket, "list", "List buckets.", "  objstore-node bucket list", reads=True)
+@admin_command(bucket, "list", "List buckets.", "bucket list", reads=True)
 async def list_buckets(client: api.Client, *, is_json: bool) -> None:
     names = await client.bucket_names()
     echo_response({"buckets": [{"name": name} for name in names]}, names, is_json=is_json)
 
 
-@admin_command(bucket, "add", "Create a bucket.", "  objstore-node bucket add photos")
+@admin_command(bucket, "add", "Create a bucket.", "bucket add photos")
 @click.argument("name")
 async def add_bucket(client: api.Client, name: str) -> None:
     await client.bucket("PUT", name)
 
 
-@admin_command(bucket, "remove", "Delete an empty bucket.", "  objstore-node bucket remove photos")
+@admin_command(bucket, "remove", "Delete an empty bucket.", "bucket remove photos")
 @click.argument("name")
 @yes_option
 async def remove_bucket(client: api.Client, name: str) -> None:
@@ -54,8 +54,9 @@ async def remove_bucket(client: api.Client, name: str) -> None:
     bucket,
     "policy",
     "Show, set or delete a bucket policy.\n\nWith FILE, replace the policy with the JSON document in that file.",
-    "  objstore-node bucket policy photos\n  objstore-node bucket policy photos policy.json\n"
-    "  objstore-node bucket policy photos --remove",
+    "bucket policy photos",
+    "bucket policy photos policy.json",
+    "bucket policy photos --remove",
     reads=lambda given: not (given["file"] or given["removes"]),
 )
 @click.argument("name")
@@ -113,8 +114,10 @@ _quota_options: Final = option_group(
     bucket,
     "quota",
     "Show a bucket's usage and quota, or set the quota.",
-    "  objstore-node bucket quota photos\n  objstore-node bucket quota photos --bytes 10GiB --objects 100000\n"
-    "  objstore-node bucket quota photos --objects none\n  objstore-node bucket quota photos --remove",
+    "bucket quota photos",
+    "bucket quota photos --bytes 10GiB --objects 100000",
+    "bucket quota photos --objects none",
+    "bucket quota photos --remove",
     reads=_only_shows,
 )
 @click.argument("name")
@@ -147,7 +150,7 @@ account: Final = command_group(
     account,
     "add",
     "Create an account with a root access key.\n\nThe key has full access to the account. Its secret key is shown only once.",
-    "  objstore-node account add newspaper",
+    "account add newspaper",
 )
 @click.argument("name")
 async def add_account(client: api.Client, name: str, *, is_json: bool) -> None:
@@ -156,13 +159,7 @@ async def add_account(client: api.Client, name: str, *, is_json: bool) -> None:
     )
 
 
-@admin_command(
-    account,
-    "list",
-    "List accounts and their access keys.",
-    "  objstore-node account list",
-    reads=True,
-)
+@admin_command(account, "list", "List accounts and their access keys.", "account list", reads=True)
 async def list_accounts(client: api.Client, *, is_json: bool) -> None:
     accounts, lines = [], []
     for found in await client.members("ListAccounts", "Accounts"):
@@ -173,9 +170,7 @@ async def list_accounts(client: api.Client, *, is_json: bool) -> None:
     echo_response({"accounts": accounts}, lines, is_json=is_json)
 
 
-@admin_command(
-    account, "remove", "Delete an empty account.", "  objstore-node account remove newspaper"
-)
+@admin_command(account, "remove", "Delete an empty account.", "account remove newspaper")
 @click.argument("name")
 @yes_option
 async def remove_account(client: api.Client, name: str) -> None:
@@ -187,7 +182,7 @@ async def remove_account(client: api.Client, name: str) -> None:
     account,
     "add-key",
     "Create a second root access key for an account, for key rotation.",
-    "  objstore-node account add-key newspaper",
+    "account add-key newspaper",
 )
 @click.argument("name")
 async def add_account_key(client: api.Client, name: str, *, is_json: bool) -> None:
@@ -202,7 +197,7 @@ async def add_account_key(client: api.Client, name: str, *, is_json: bool) -> No
     account,
     "remove-key",
     "Delete a root access key of an account. It stops working immediately.",
-    "  objstore-node account remove-key newspaper AKIA...",
+    "account remove-key newspaper AKIA...",
 )
 @click.argument("name")
 @click.argument("access_key", metavar="KEY")
@@ -216,7 +211,8 @@ async def remove_account_key(client: api.Client, name: str, access_key: str) -> 
     account,
     "quota",
     "Show an account's usage and quota, or set the quota.\n\nThe quota applies to the total of all its buckets.",
-    "  objstore-node account quota newspaper --bytes 1TiB\n  objstore-node account quota newspaper --remove",
+    "account quota newspaper --bytes 1TiB",
+    "account quota newspaper --remove",
     reads=_only_shows,
 )
 @click.argument("name")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 import click
 
 from objstore.cli.errors import RequestError, print_startup_error
-from objstore.cli.options import PATH, config_option, json_option
+from objstore.cli.options import PATH, config_option, json_option, with_examples
 from objstore.cli.output import echo
 from objstore.model.startup import StartupError
 
@@ -22,18 +22,14 @@ __all__ = ["admin_command"]
 
 P = ParamSpec("P")
 
-_SHARED: Final = """
-
-Uses the root keys if it finds them, and otherwise the AWS_* variables. With the root keys, it also works on a stopped store.
-"""
+_SHARED: Final = "Uses the root keys if it finds them, and otherwise the AWS_* variables. Only root keys open a stopped store."
 
 
 def admin_command(
     group: click.Group,
     name: str,
     summary: str,
-    examples: str,
-    *,
+    *examples: str,
     reads: bool | Callable[[Mapping[str, Any]], bool] = False,
 ) -> Callable[[Callable[Concatenate[AdminClient, P], Awaitable[int | None]]], click.Command]:
     """Return a decorator that registers a function as a command and passes it a client for the store.
@@ -59,7 +55,7 @@ def admin_command(
                 echo('{"ok": true}')
             return code
 
-        text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
+        text = with_examples(f"{summary}\n\n{_SHARED}", examples)
         decorated = click.option(
             "--profile", metavar="NAME", help="Use the keys of this AWS profile."
         )(config_option(json_option(run)))

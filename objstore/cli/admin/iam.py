@@ -71,9 +71,9 @@ access: Final = command_group(
     "add",
     "Create a user with an access key.\n\nA generated secret key is shown only once. "
     "With --json, the keys are `access_key` and `secret_key`.",
-    "  objstore-node user add app --bucket photos --json\n"
-    "  objstore-node user add backup --policy readwrite\n"
-    "  objstore-node user add app --access-key app --secret-key-file secret.txt",
+    "user add app --bucket photos --json",
+    "user add backup --policy readwrite",
+    "user add app --access-key app --secret-key-file secret.txt",
 )
 @click.argument("name")
 @click.option(
@@ -132,9 +132,7 @@ async def add_user(
         raise
 
 
-@admin_command(
-    user, "list", "List users and their policies.", "  objstore-node user list", reads=True
-)
+@admin_command(user, "list", "List users and their policies.", "user list", reads=True)
 async def list_users(client: api.Client, *, is_json: bool) -> None:
     users, lines = [], []
     for found in await client.members("ListUsers", "Users"):
@@ -165,7 +163,7 @@ def _fields(element: Element, **tags: str) -> dict[str, str]:
     user,
     "remove",
     "Delete a user, including the user's access keys and inline policies.",
-    "  objstore-node user remove backup",
+    "user remove backup",
 )
 @click.argument("name")
 @yes_option
@@ -209,7 +207,8 @@ async def _delete_user(client: api.Client, name: str) -> None:
     key,
     "add",
     "Create an access key for a user.\n\nA user can have two keys. A generated secret key is shown only once.",
-    "  objstore-node key add backup\n  objstore-node key add app --access-key app2 --secret-key-file secret.txt",
+    "key add backup",
+    "key add app --access-key app2 --secret-key-file secret.txt",
 )
 @click.argument("user_name", metavar="USER")
 @key_options
@@ -219,9 +218,7 @@ async def add_key(
     await create_key(client, user_name, chosen_key(**credentials), is_json=is_json)
 
 
-@admin_command(
-    key, "list", "List a user's access keys.", "  objstore-node key list backup", reads=True
-)
+@admin_command(key, "list", "List a user's access keys.", "key list backup", reads=True)
 @click.argument("user_name", metavar="USER")
 async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> None:
     found = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name)
@@ -236,7 +233,7 @@ async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> Non
     key,
     "remove",
     "Delete an access key. It stops working immediately.",
-    "  objstore-node key remove backup AKIA...",
+    "key remove backup AKIA...",
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("access_key", metavar="KEY")
@@ -246,7 +243,7 @@ async def remove_key(client: api.Client, user_name: str, access_key: str) -> Non
     await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
 
 
-@admin_command(policy, "list", "List all policies.", "  objstore-node policy list", reads=True)
+@admin_command(policy, "list", "List all policies.", "policy list", reads=True)
 async def list_policies(client: api.Client, *, is_json: bool) -> None:
     found = [
         _fields(one, name="PolicyName", arn="Arn")
@@ -266,7 +263,8 @@ _inline_option: Final = click.option(
     policy,
     "show",
     "Print a policy's JSON document.\n\nAn inline policy, such as `bucket-access` from `user add --bucket`, needs --user.",
-    "  objstore-node policy show readonly\n  objstore-node policy show bucket-access --user app",
+    "policy show readonly",
+    "policy show bucket-access --user app",
     reads=True,
 )
 @click.argument("name", metavar="POLICY")
@@ -294,7 +292,7 @@ async def show_policy(
     policy,
     "remove",
     "Delete a policy with all its versions.\n\nDetach it first. Built-in policies cannot be deleted.",
-    "  objstore-node policy remove photos",
+    "policy remove photos",
 )
 @click.argument("name", metavar="POLICY")
 @_inline_option
@@ -308,12 +306,7 @@ async def remove_policy(client: api.Client, name: str, user_name: str | None) ->
         await delete_policy(client, arn)
 
 
-@admin_command(
-    policy,
-    "add",
-    "Create a policy from a JSON file.",
-    "  objstore-node policy add photos policy.json",
-)
+@admin_command(policy, "add", "Create a policy from a JSON file.", "policy add photos policy.json")
 @click.argument("name")
 @click.argument("file", type=click.File("rb"))
 async def add_policy(client: api.Client, name: str, file: Any) -> None:
@@ -339,10 +332,7 @@ def _user_and_policy(first: str, second: str | None, user_name: str | None) -> t
 
 
 @admin_command(
-    policy,
-    "attach",
-    "Attach a policy to a user.",
-    "  objstore-node policy attach readonly --user backup",
+    policy, "attach", "Attach a policy to a user.", "policy attach readonly --user backup"
 )
 @_attachment
 async def attach_policy(client: api.Client, /, **given: Any) -> None:
@@ -355,7 +345,7 @@ async def attach_policy(client: api.Client, /, **given: Any) -> None:
     policy,
     "detach",
     "Detach a policy from a user.\n\nFor an inline policy, use `policy remove POLICY --user USER`.",
-    "  objstore-node policy detach readonly --user backup",
+    "policy detach readonly --user backup",
 )
 @_attachment
 async def detach_policy(client: api.Client, /, **given: Any) -> None:
@@ -369,7 +359,7 @@ async def detach_policy(client: api.Client, /, **given: Any) -> None:
     access,
     "explain",
     "Show whether a user may perform an action, and which policy decides.\n\nExit code: 0 allowed; 1 denied.",
-    "  objstore-node access explain --user backup --action s3:GetObject photos/2027/a.jpg",
+    "access explain --user backup --action s3:GetObject photos/2027/a.jpg",
     reads=True,
 )
 @click.option(
@@ -412,8 +402,10 @@ async def explain(
 @admin_command(
     access,
     "denied",
-    "List the requests denied since the server started, with the reasons.",
-    "  objstore-node access denied",
+    "List the requests denied since the server started, with the reasons.\n\n"
+    "A reason that names a policy is an explicit Deny in it; a `Resource Policy` is the bucket policy. Of equal denials in a "
+    "bucket, the newest is shown. An unknown key or a wrong secret is not listed: the client's error code names those.",
+    "access denied",
     reads=True,
 )
 async def denied(client: api.Client, *, is_json: bool) -> None:

@@ -31,7 +31,7 @@ job: Final = command_group(
     "list",
     "List the background work of all nodes, with its progress.\n\nEach node counts a queue up to 1,000 entries. "
     "The load from clients is on the console's Metrics page.",
-    "  objstore-node job list",
+    "job list",
     reads=True,
 )
 async def list_jobs(client: api.Client, *, is_json: bool) -> None:
@@ -71,7 +71,8 @@ def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]
     "KIND is lifecycle, replication, notifications or all. Overdue lifecycle actions then delete objects, and waiting changes "
     "go to the targets of the original store. `lifecycle preview` and `target list` show what to expect.\n\n"
     "For a paused scrub or rebalance, use `scrub resume` or `cluster resume`.",
-    "  objstore-node job resume all\n  objstore-node job resume notifications replication",
+    "job resume all",
+    "job resume notifications replication",
 )
 @click.argument(
     "kinds", metavar="KIND...", nargs=-1, required=True, type=click.Choice([*_KINDS, "all"])

@@ -33,7 +33,8 @@ ldap: Final = command_group(
     "Test the LDAP settings step by step.\n\n"
     "On each server: connect, bind as the lookup account and find the base DNs. With USER, also find the user and its groups, "
     "and resolve its policies. Exit code: 0 all steps passed; 1 a step failed.",
-    "  objstore-node ldap test\n  objstore-node ldap test alice",
+    "ldap test",
+    "ldap test alice",
     reads=True,
 )
 @click.argument("user", default="", metavar="[USER]")
@@ -53,8 +54,8 @@ async def check(client: api.Client, user: str, *, is_json: bool) -> int:
     ldap,
     "attach",
     "Attach policies to an LDAP user or group.",
-    "  objstore-node ldap attach readwrite --group cn=staff,dc=example,dc=com\n"
-    "  objstore-node ldap attach consoleAdmin --user alice",
+    "ldap attach readwrite --group cn=staff,dc=example,dc=com",
+    "ldap attach consoleAdmin --user alice",
 )
 @_POLICIES
 @_USER
@@ -72,7 +73,7 @@ async def attach(
     ldap,
     "detach",
     "Detach policies from an LDAP user or group.\n\nExit code: 0 all were detached; 1 one of them was not attached.",
-    "  objstore-node ldap detach consoleAdmin --user alice",
+    "ldap detach consoleAdmin --user alice",
 )
 @_POLICIES
 @_USER
@@ -89,11 +90,7 @@ async def detach(
 
 
 @admin_command(
-    ldap,
-    "list",
-    "List the LDAP users and groups that have policies.",
-    "  objstore-node ldap list",
-    reads=True,
+    ldap, "list", "List the LDAP users and groups that have policies.", "ldap list", reads=True
 )
 async def list_policies(client: api.Client, *, is_json: bool) -> None:
     found = await api.get(client, api.LdapPolicyList, "ldap/policies")

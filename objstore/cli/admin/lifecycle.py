@@ -40,8 +40,8 @@ lifecycle: Final = command_group(
     lifecycle,
     "preview",
     "Show what lifecycle rules would delete or transition, without changing anything.",
-    "  objstore-node lifecycle preview logs --rules rules.json\n"
-    "  objstore-node lifecycle preview logs --at 2030-01-31 --json",
+    "lifecycle preview logs --rules rules.json",
+    "lifecycle preview logs --at 2030-01-31 --json",
     reads=True,
 )
 @click.argument("bucket")

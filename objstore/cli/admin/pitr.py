@@ -82,8 +82,8 @@ pitr: Final = command_group(
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
-    '  objstore-node pitr restore photos --at "10m ago" --dry-run\n'
-    "  objstore-node pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
+    'pitr restore photos --at "10m ago" --dry-run',
+    "pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
 )
 @click.argument("bucket")
 @click.option(
@@ -131,7 +131,7 @@ async def run_restore(
     pitr,
     "status",
     "List the restores of a bucket, or show one with its changed and failed keys.",
-    "  objstore-node pitr status photos",
+    "pitr status photos",
     reads=True,
 )
 @click.argument("bucket")
@@ -151,7 +151,7 @@ async def status(client: api.Client, bucket: str, name: str | None, *, is_json: 
     pitr,
     "cancel",
     "Cancel a restore. Keys that it has restored stay restored.",
-    "  objstore-node pitr cancel photos 01b8f1c2a4d05c1e9a7b3d2f6e8c4a10",
+    "pitr cancel photos 01b8f1c2a4d05c1e9a7b3d2f6e8c4a10",
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
@@ -176,7 +176,8 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
     "window",
     "Show or set how long a bucket keeps overwritten and deleted objects.\n\n"
     "DURATION needs a unit, as in 12h or 7d. `off` permanently deletes what the window holds.",
-    "  objstore-node pitr window photos 7d\n  objstore-node pitr window photos",
+    "pitr window photos 7d",
+    "pitr window photos",
     reads=lambda given: given["seconds"] is None,
 )
 @click.argument("bucket")

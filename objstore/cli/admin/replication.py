@@ -60,7 +60,7 @@ def _path(bucket: str) -> str:
     replication,
     "status",
     "Show the backlog and the failures of each destination.\n\nExit code: 0 nothing is failing; 1 otherwise.",
-    "  objstore-node replication status photos",
+    "replication status photos",
     reads=True,
 )
 @click.argument("bucket")
@@ -93,7 +93,7 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
     replication,
     "resync",
     "Send every version that the rules cover and a destination lacks.\n\nThe server does this in the background.",
-    "  objstore-node replication resync photos --destination site-b/photos",
+    "replication resync photos --destination site-b/photos",
 )
 @click.argument("bucket")
 @_destination_option
@@ -109,8 +109,8 @@ async def resync(client: api.Client, bucket: str, destination: str, *, is_json: 
     "Compare a bucket with its replicas, and list each difference.\n\n"
     "It compares versions, delete markers, content, metadata, tags and locks, and changes nothing. --json prints JSON lines. "
     "Exit code: 0 no difference; 1 differences or unverified versions; 2 the comparison did not finish.",
-    "  objstore-node replication verify photos\n"
-    "  objstore-node replication verify photos --prefix 2026/ --deep --json",
+    "replication verify photos",
+    "replication verify photos --prefix 2026/ --deep --json",
     reads=True,
 )
 @click.argument("bucket")

@@ -30,7 +30,7 @@ report: Final = command_group(
     report,
     "status",
     "Show the access log and the inventory reports of a bucket.\n\nExits with 1 if a delivery is failing.",
-    "  objstore-node report status photos",
+    "report status photos",
     reads=True,
 )
 @click.argument("bucket")
@@ -52,7 +52,7 @@ async def status(client: api.Client, /, *, bucket: str, is_json: bool) -> int:
     report,
     "start",
     "Start an inventory report now, or retry a failing one.",
-    "  objstore-node report start photos daily --wait",
+    "report start photos daily --wait",
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")

@@ -36,10 +36,7 @@ snapshot: Final = command_group(
 
 
 @admin_command(
-    snapshot,
-    "add",
-    "Take a snapshot of a bucket.",
-    "  objstore-node snapshot add photos before-cleanup",
+    snapshot, "add", "Take a snapshot of a bucket.", "snapshot add photos before-cleanup"
 )
 @_bucket
 @click.argument("name", required=False, default="")
@@ -55,7 +52,7 @@ async def create(client: api.Client, bucket: str, name: str, *, is_json: bool) -
     "list",
     "List the snapshots of a bucket, oldest first.\n\n"
     "RETAINED is the size of the objects that are neither in the bucket nor in a newer snapshot.",
-    "  objstore-node snapshot list photos",
+    "snapshot list photos",
     reads=True,
 )
 @_bucket
@@ -69,8 +66,8 @@ async def list_(client: api.Client, bucket: str, *, is_json: bool) -> None:
     "diff",
     "List the keys that were added, changed or deleted between a snapshot and another one or the live bucket.\n\n"
     "--json prints one JSON object per line.",
-    "  objstore-node snapshot diff photos monday\n"
-    "  objstore-node snapshot diff photos monday tuesday --prefix 2026/",
+    "snapshot diff photos monday",
+    "snapshot diff photos monday tuesday --prefix 2026/",
     reads=True,
 )
 @_bucket
@@ -105,8 +102,8 @@ async def diff(
     "The restore checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "It runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
     "Exit code: 0 every key was restored; 1 otherwise.",
-    "  objstore-node snapshot restore photos monday --dry-run\n"
-    "  objstore-node snapshot restore photos monday --prefix 2026/cat.jpg",
+    "snapshot restore photos monday --dry-run",
+    "snapshot restore photos monday --prefix 2026/cat.jpg",
 )
 @_bucket
 @click.argument("snapshot")
@@ -119,7 +116,7 @@ async def restore(client: api.Client, /, *, is_json: bool, **options: Any) -> in
     snapshot,
     "remove",
     "Delete a snapshot, and permanently delete the objects that only it keeps.",
-    "  objstore-node snapshot remove photos before-cleanup",
+    "snapshot remove photos before-cleanup",
 )
 @_bucket
 @_snapshot
@@ -142,8 +139,8 @@ async def delete(client: api.Client, bucket: str, name: str, *, is_json: bool) -
     "Print temporary credentials with which any S3 client reads a snapshot under the bucket's name.\n\n"
     "They can read the whole snapshot and nothing else. They end early if the snapshot is deleted or the root key changes. "
     "If the command fails, the shell format sets invalid credentials and makes `eval` fail.",
-    '  eval "$(objstore-node snapshot credentials datasets v3 --duration 7d)"\n'
-    "  objstore-node snapshot credentials datasets v3 --format credential-process",
+    'eval "$(objstore-node snapshot credentials datasets v3 --duration 7d)"',
+    "snapshot credentials datasets v3 --format credential-process",
     reads=True,
 )
 @_bucket
@@ -199,8 +196,8 @@ snapshot.add_command(schedule)
     "set",
     "Add or replace a schedule.\n\n"
     "It takes its first snapshot at once. Lowering --keep deletes the schedule's oldest snapshots.",
-    "  objstore-node snapshot schedule set photos hourly --every 1h --keep 24\n"
-    "  objstore-node snapshot schedule set photos daily --every 1d --keep 30",
+    "snapshot schedule set photos hourly --every 1h --keep 24",
+    "snapshot schedule set photos daily --every 1d --keep 30",
 )
 @_bucket
 @click.argument("name")
@@ -236,7 +233,7 @@ async def set_schedule(
     schedule,
     "list",
     "List the schedules of a bucket.\n\nExit code: 1 if one is failing; 0 otherwise.",
-    "  objstore-node snapshot schedule list photos",
+    "snapshot schedule list photos",
     reads=True,
 )
 @_bucket
@@ -251,7 +248,7 @@ async def list_schedules(client: api.Client, bucket: str, *, is_json: bool) -> i
     schedule,
     "remove",
     "Remove a schedule. Its snapshots stay.",
-    "  objstore-node snapshot schedule remove photos hourly",
+    "snapshot schedule remove photos hourly",
 )
 @_bucket
 @click.argument("name")

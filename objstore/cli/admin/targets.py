@@ -34,8 +34,8 @@ target: Final = command_group(
     target,
     "add",
     "Add a target and print its ARN.\n\nKIND is webhook, nats, redis, amqp, mqtt, kafka or s3.",
-    "  objstore-node target add jobs nats nats://nats:4222 -o subject=uploads\n"
-    "  objstore-node target add site-b s3 https://b.example.com -o access_key=KEY --option-file secret_key=secret.txt",
+    "target add jobs nats nats://nats:4222 -o subject=uploads",
+    "target add site-b s3 https://b.example.com -o access_key=KEY --option-file secret_key=secret.txt",
 )
 @click.argument("name")
 @click.argument("kind")
@@ -72,7 +72,7 @@ async def add(
     target,
     "list",
     "List the targets, and check that each accepts a connection.",
-    "  objstore-node target list",
+    "target list",
     reads=True,
 )
 async def list_targets(client: api.Client, *, is_json: bool) -> None:
@@ -85,7 +85,7 @@ async def list_targets(client: api.Client, *, is_json: bool) -> None:
     target,
     "test",
     "Send a test event to a target, or check the keys of an S3 target.\n\nExit code: 0 accepted; 1 failed.",
-    "  objstore-node target test thumbnails",
+    "target test thumbnails",
     reads=True,
 )
 @click.argument("name")
@@ -103,7 +103,7 @@ async def test(client: api.Client, name: str, *, is_json: bool) -> int:
     "skip",
     "Discard one event that a target rejects, so that the bucket's later events are sent.\n\n"
     "KEY is the object key in the delivery error. For any other key, the command lists the failing keys and discards nothing.",
-    "  objstore-node target skip thumbnails photos 2026/cat.jpg",
+    "target skip thumbnails photos 2026/cat.jpg",
 )
 @click.argument("name")
 @click.argument("bucket")
@@ -118,7 +118,7 @@ async def skip(client: api.Client, name: str, bucket: str, key: str) -> None:
     target,
     "remove",
     "Remove a target.\n\nBuckets that still name it keep their undelivered changes until it is added again.",
-    "  objstore-node target remove thumbnails",
+    "target remove thumbnails",
 )
 @click.argument("name")
 async def remove(client: api.Client, name: str) -> None:

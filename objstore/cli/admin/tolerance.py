@@ -30,8 +30,10 @@ _RAISES_LEVEL: Final = (
     "--survive chooses what the object data of a cluster survives, and so the space that it takes. On four nodes with four "
     "drives each, a byte takes 1.33 bytes with `node`, 1.5 with `node+drive` and 3 with `two-nodes`. The first two raise the "
     "feature level to 4. Run the command again after adding nodes to get the best code for them.",
-    "  objstore-node tolerance\n  objstore-node tolerance --survive node+drive --dry-run\n"
-    "  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
+    "tolerance",
+    "tolerance --survive node+drive --dry-run",
+    "tolerance 2 --dry-run",
+    "tolerance 2",
     reads=lambda given: given["losses"] is None and given["survive"] is None,
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)

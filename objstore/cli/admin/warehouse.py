@@ -55,9 +55,9 @@ warehouse: Final = command_group(
     "Creates the bucket if it is missing, and the user iceberg-BUCKET, who can use only this warehouse. Run the command "
     "again to get the same keys, or to change the settings. It raises the feature level to 3, after which you cannot "
     "roll back to an older release.",
-    "  objstore-node warehouse add lake\n"
-    "  objstore-node warehouse add lake --client pyiceberg --output .pyiceberg.yaml\n"
-    "  objstore-node warehouse add lake --no-user --credential-duration 1h",
+    "warehouse add lake",
+    "warehouse add lake --client pyiceberg --output .pyiceberg.yaml",
+    "warehouse add lake --no-user --credential-duration 1h",
 )
 @click.argument("bucket")
 @click.option(
@@ -122,9 +122,7 @@ async def create(  # noqa: PLR0913 - its options
     echo_response(document, () if saved else _settings_lines(status, only), is_json=is_json)
 
 
-@admin_command(
-    warehouse, "list", "List the warehouses.", "  objstore-node warehouse list", reads=True
-)
+@admin_command(warehouse, "list", "List the warehouses.", "warehouse list", reads=True)
 async def list_warehouses(client: api.Client, /, *, is_json: bool) -> None:
     found = await api.get(client, api.Warehouses, "warehouses")
     echo_response(found, found.buckets, is_json=is_json)
@@ -136,7 +134,7 @@ async def list_warehouses(client: api.Client, /, *, is_json: bool) -> None:
     warehouse,
     "show",
     "Show the namespaces, tables and views of a warehouse, and the settings for its clients.",
-    "  objstore-node warehouse show lake",
+    "warehouse show lake",
     reads=True,
 )
 @click.argument("bucket")
@@ -157,7 +155,7 @@ async def show(client: api.Client, /, *, bucket: str, only: str | None, is_json:
     "undo it. The table may have been dropped or renamed. Stop its writers first: a commit meanwhile makes the rollback fail. "
     "If the command is interrupted, repeat it. Write a dot within a name as `\\.`. It raises the feature level to 4. "
     "Exit code: 0 the table is as in the snapshot; 1 otherwise.",
-    "  objstore-node warehouse rollback lake shop.orders --snapshot nightly --dry-run",
+    "warehouse rollback lake shop.orders --snapshot nightly --dry-run",
 )
 @click.argument("bucket")
 @click.argument("table", metavar="NAMESPACE.TABLE")
@@ -194,7 +192,7 @@ async def rollback(
     "remove",
     "Make a warehouse an ordinary bucket again.\n\n"
     "No object or user is deleted, and `warehouse add` brings the tables back. Do this before you empty or delete the bucket.",
-    "  objstore-node warehouse remove lake",
+    "warehouse remove lake",
 )
 @click.argument("bucket")
 async def disable(client: api.Client, /, *, bucket: str, is_json: bool) -> None:
