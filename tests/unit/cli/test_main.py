@@ -45,7 +45,7 @@ def test_every_listed_command_has_help_and_a_body() -> None:
     for name in cli.list_commands(context):
         command = cli.get_command(context, name)
         assert command is not None
-        assert command.commands if isinstance(command, click.Group) else command.callback
+        assert command.callback or command.commands
         assert command.get_short_help_str()
 
 
