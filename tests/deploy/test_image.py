@@ -96,7 +96,7 @@ def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
         test -z "$(find /usr/lib/objstore/lib -name '*.py' -printf '%h\\n' | sort -u | while read -r folder; do
             test -d "$folder/__pycache__" || echo "$folder"; done)"
         # The entry point prefers a program to an objstore-node command of the same name. Only `minio` is both.
-        for name in $(objstore-node --help | sed -n '/^Commands:/,$s/^  \\([a-z-]*\\)  .*/\\1/p'); do
+        for name in $(objstore-node --help | sed -n '/^Run:/,$s/^  \\([a-z-]*\\)  .*/\\1/p'); do
             if test "$name" != minio && command -v "$name"; then exit 1; fi
         done
         test "$name"

@@ -66,7 +66,7 @@ Exit code: 0 success; 1 some operations failed; 2 the benchmark could not run.
 
 def _case(text: str) -> str:
     if text not in _CASES:
-        raise ValueError(f"has the unknown case {text!r}; choose from {', '.join(_CASES)}")
+        raise ValueError(f"is not a benchmark case; choose from {', '.join(_CASES)}")
     return text
 
 
