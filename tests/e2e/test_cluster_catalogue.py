@@ -8,6 +8,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 from collections import Counter, defaultdict
@@ -181,9 +182,15 @@ def test_what_one_node_stores_the_other_reads(pair, pattern):
                 writer.head_object(Bucket=bucket, Key="k")
 
 
+def drained_bytes(nodes):
+    """Return what a drain would move now. Earlier tests of this worker may have left objects in the cluster."""
+    return ask_for(nodes[0], drain=nodes[2].given["peer_address"], is_trial=True).moves_bytes
+
+
 def test_people_see_on_which_machines_an_object_is(nodes, pattern):
     """Before somebody switches one off he wants to know what depends on it, and how long it takes to empty it."""
     with nodes[1].bucket() as bucket, OwnClient(nodes[1]) as client:
+        others = drained_bytes(nodes)
         nodes[1].client().put_object(Bucket=bucket, Key="k", Body=pattern(1_000_000))
 
         def ask(path, **query):
@@ -198,13 +205,14 @@ def test_people_see_on_which_machines_an_object_is(nodes, pattern):
             good = [drives[slot]["directory"] for slot in slots]
         assert len({place.rpartition(" ")[0] for place in good}) == 3
         outlook = ask_for(nodes[0], drain=nodes[2].given["peer_address"], is_trial=True)
-        assert outlook.moves_bytes == 2_000_000  # two nodes keep two copies of everything
+        assert outlook.moves_bytes == others + 2_000_000  # two nodes keep two copies of everything
         assert [round(node.share, 2) for node in outlook.nodes if node.out] == [0.0]
 
 
 def test_a_node_is_drained_in_the_browser_and_taken_back(nodes, pattern):
     """Whoever has to take a machine away wants to know what that costs, that it goes on, and when it is done."""
     address = nodes[2].given["peer_address"]
+    expected_mib = (drained_bytes(nodes) + 2_000_000) / 2**20  # two nodes keep two copies
     with nodes[0].bucket() as bucket, running_browser() as browser, watched(browser) as page:
         from axe_playwright_python.sync_playwright import Axe
 
@@ -217,8 +225,9 @@ def test_a_node_is_drained_in_the_browser_and_taken_back(nodes, pattern):
         assert Axe().run(page).response["violations"] == []
         box.get_by_role("button", name="Drain node…").click()
         dialog = page.get_by_role("dialog", name=f"Drain node {address}?")
-        copied = dialog.get_by_text("will copy 1.9 MiB")  # two nodes keep two copies
-        copied.wait_for()
+        size = re.compile(r"will copy ([\d.]+) MiB")
+        shown_mib = float(size.search(dialog.get_by_text(size).inner_text())[1])
+        assert shown_mib == pytest.approx(expected_mib, rel=0.05)
         dialog.get_by_text("33% → 0%").wait_for()
         dialog.get_by_role("button", name="Drain node", exact=True).click()
         box.get_by_text("Drained: all its data has moved").wait_for()
