@@ -34,9 +34,8 @@ def confirm(consequence: str) -> None:
     """Show what cannot be undone, and end the command unless the user agrees. The command must have `yes_option`."""
     if not will_ask():
         return
-    handler = signal.signal(
-        signal.SIGINT, signal.default_int_handler
-    )  # asyncio's would not end the question.
+    # With asyncio's handler, Ctrl-C would not end the question.
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     if not click.confirm(f"{printable(consequence)} Continue?", err=sys.stderr.isatty()):
         click.echo("Nothing was changed.", err=True)
         click.get_current_context().exit(EXIT_STARTUP_ERROR)

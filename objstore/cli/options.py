@@ -11,11 +11,10 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from objstore.config.quantities import format_duration, parse_duration, parse_size
+from objstore.config.quantities import format_duration, parse_duration
 
 __all__ = [
     "PATH",
-    "SIZE",
     "Parsed",
     "command_group",
     "config_option",
@@ -50,9 +49,6 @@ class Parsed(click.ParamType):  # type: ignore[type-arg]  # generic in newer ver
             return self.parse(value) if isinstance(value, str) else value
         except ValueError as error:
             self.fail(f"{value!r} {error}", param, ctx)
-
-
-SIZE: Final = Parsed("SIZE", parse_size)
 
 
 def duration(low_s: float = 0, high_s: float = math.inf, *, is_whole: bool = False) -> Parsed:

@@ -109,7 +109,7 @@ async def run_restore(
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
     if request["allow_data_loss"] and not request["dry_run"]:
         scope = f"{request['bucket']}/{request['prefix']}"
-        confirm(f"What this restore overwrites or deletes in {scope} may be lost for good.")
+        confirm(f"What this restore overwrites or deletes in {scope} may be permanently lost.")
     try:
         run: api.Restore = await api.post(client, api.AnyRestore, "restores", **request)
     except RequestError as error:
@@ -189,7 +189,7 @@ async def window(client: api.Client, bucket: str, seconds: int | None, *, is_jso
         if seconds is not None and seconds < found.seconds:
             age = f" more than {format_duration(seconds)} ago" if seconds else ""
             held = f"The window holds {counted(found.versions, 'version')} ({format_size(found.bytes)})."
-            confirm(f"{held} What {bucket} overwrote or deleted{age} will be lost for good.")
+            confirm(f"{held} What {bucket} overwrote or deleted{age} will be permanently lost.")
     if seconds is not None:
         request = {"bucket": bucket, "seconds": seconds}
         found = await api.put(client, api.RestoreWindowStatus, "restore-window", **request)

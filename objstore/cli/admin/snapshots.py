@@ -127,7 +127,7 @@ async def delete(client: api.Client, bucket: str, name: str, *, is_json: bool) -
         found = await api.get(client, api.BucketSnapshot, path)
         lost = f"the objects that only it keeps (up to {format_size(found.retained_bytes)})"
         confirm(
-            f"Snapshot {name} of {bucket}, taken at {found.created}, and {lost} will be lost for good."
+            f"Snapshot {name} of {bucket}, taken at {found.created}, and {lost} will be permanently lost."
         )
     await client.api("DELETE", path)
     echo_response({"ok": True}, [f"Deleted snapshot {name}."], is_json=is_json)
@@ -222,7 +222,7 @@ async def set_schedule(
         known = await api.get(client, api.SnapshotSchedules, _path(bucket, "snapshot-schedules"))
         if any(one.name == name and one.keep > keep for one in known.schedules):
             confirm(
-                f"All snapshots of the schedule {name} but the newest {keep} will be lost for good."
+                f"All snapshots of the schedule {name} but the newest {keep} will be permanently lost."
             )
     path = _path(bucket, "snapshot-schedules", name)
     found = await api.put(client, api.SnapshotSchedule, path, every_seconds=every, keep=keep)
