@@ -431,6 +431,7 @@ def test_the_comparison_waits_for_a_replica_that_is_behind(store, monkeypatch):
 
     async def story(_web, client):
         await client.put("key", b"small")
+        await client.replicated(directories)  # A pass reads only the files that have the partition.
         monkeypatch.setattr(rows, "read_slice", lagging)
         result = await client.run(bucket="box")
         assert counts(result) == ("incomplete", 0, 0, 0)
