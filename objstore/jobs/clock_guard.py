@@ -74,7 +74,9 @@ class ClockGuard(Job):
 
     async def load(self) -> None:
         """Continue from the saved state and the time of the peers. Call it before serving."""
-        item = None if self._key is None else await self._control.get(self._key)
+        # A listing reads only the mirror. `get` asks etcd for a missing item, and fails while etcd has no leader.
+        items = () if self._key is None else await self._control.list(self._key, limit=1)
+        item = next((item for item in items if item.key == self._key), None)
         try:
             self._saved = None if item is None else _CODEC.decode(item.value)
         except CorruptRecord as error:

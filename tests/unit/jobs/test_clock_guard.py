@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.clock_guard import ClockGuard
+from objstore.model.errors import Unavailable
 from objstore.model.instant import MS_PER_DAY as DAY
 from objstore.rpc.router import Router
 from tests.kit.fakes.machine_clock import MachineClock
@@ -91,6 +92,17 @@ async def test_a_real_correction_is_absorbed_at_one_percent_or_accepted(start):
     clock.jump(DAY)
     assert await guard.accept() == []
     assert guard.earliest() == (await start(clock)).earliest() == clock.now()
+
+
+async def test_a_new_node_starts_while_etcd_has_no_leader(start, monkeypatch):
+    async def ask_etcd(_key):
+        raise Unavailable("no leader")
+
+    clock = MachineClock()
+    await start(clock, "new-but-another")
+    clock.jump(HOUR)
+    monkeypatch.setattr(start.control, "get", ask_etcd)
+    assert (await start(clock, "new")).earliest() == clock.now()
 
 
 async def test_a_restart_does_not_hide_a_jump(start):
