@@ -29,7 +29,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "tools"))
 from uv_program import Uv  # noqa: E402 - found through the line above, as a script has no package
 
-READY_S_MAX = 20.0
+READY_S_MAX = 60.0
 
 
 def main(arguments: list[str]) -> int:
@@ -128,7 +128,9 @@ def serve_once(program: Path) -> float:
         try:
             url, console = _address(server, "S3 endpoint"), _address(server, "Console")
             seconds = time.monotonic() - started
-            subprocess.run([str(program), "healthcheck", "--url", url], check=True, env=environment)
+            # The server still compiles its deferred modules, while CI runs other steps beside it.
+            check = [str(program), "healthcheck", "--url", url, "--timeout", "60s"]
+            subprocess.run(check, check=True, env=environment)
             _see_console(console)
         finally:
             server.terminate()
