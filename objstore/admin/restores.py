@@ -159,6 +159,30 @@ class RestoreWindowStatus(msgspec.Struct, frozen=True):
     bytes: int
 
 
+class DeletedKeysRequest(RestoreBucket, frozen=True, forbid_unknown_fields=True):
+    """The parameters of a listing of deleted keys."""
+
+    prefix: Annotated[str, msgspec.Meta(max_length=KEY_BYTES_MAX)] = ""
+    after: Annotated[str, msgspec.Meta(max_length=KEY_BYTES_MAX)] = ""
+
+
+class DeletedKey(msgspec.Struct, frozen=True):
+    """A deleted key. A restore with this `at` and `allow_incomplete` brings back its last content."""
+
+    key: str
+    deleted: str
+    at: str
+    allow_incomplete: bool
+
+
+class DeletedKeys(msgspec.Struct, frozen=True):
+    """A page of deleted keys in key order. It can be empty although more follow."""
+
+    keys: list[DeletedKey]
+    next: str | None
+    """Send as `after` to get the next page. Null on the last page."""
+
+
 class RestoreViews:
     """Serves restores and restore windows."""
 
@@ -212,6 +236,14 @@ class RestoreViews:
             serve=self._cancel,
             request=RestoreNamed,
             response=Restore,
+        )
+        yield Operation(
+            method="GET",
+            path="deleted-keys",
+            summary="List the deleted keys that a point-in-time restore can bring back.",
+            serve=self._deleted,
+            request=DeletedKeysRequest,
+            response=DeletedKeys,
         )
         yield Operation(
             method="GET",
@@ -357,6 +389,21 @@ class RestoreViews:
             raise ConsoleError(404, "NoSuchRestore", "The bucket has no restore with this ID.")
         _require_listing(principal, bucket, runs[0].prefix)
         return runs[0]
+
+    async def _deleted(self, principal: AdminPrincipal, request: DeletedKeysRequest) -> DeletedKeys:
+        bucket, prefix = await find_bucket(self._registry, request.bucket), request.prefix.encode()
+        _require_listing(principal, bucket, prefix)
+        window, now = await self._windows.read(bucket), principal.now
+        versioning = await self._registry.versioning.get(bucket, now)
+        page, is_last = await self._windows.history(bucket, prefix).page(request.after.encode())
+        keys = []
+        for history in page:
+            if deleted := history.deleted_at():
+                key, at = history.key.decode(), Instant(deleted - 1)
+                covered = at >= window.earliest(now) if window else versioning is Versioning.ENABLED
+                if covered or versioning is not Versioning.UNSET:  # The rules of `_is_exact`.
+                    keys.append(DeletedKey(key, date_text(deleted), date_text(at), not covered))
+        return DeletedKeys(keys, None if is_last else page[-1].key.decode())
 
     async def _get_window(
         self, principal: AdminPrincipal, request: RestoreBucket

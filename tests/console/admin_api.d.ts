@@ -120,6 +120,21 @@ declare namespace Api {
     drives: Array<Drive>;
     ring: RingShape;
   };
+  type DeletedKey = {
+    key: string;
+    deleted: string;
+    at: string;
+    allow_incomplete: boolean;
+  };
+  type DeletedKeys = {
+    keys: Array<DeletedKey>;
+    next: string | null;
+  };
+  type DeletedKeysRequest = {
+    bucket: string;
+    prefix?: string;
+    after?: string;
+  };
   type DestinationStatus = {
     name: string;
     target: string;

@@ -493,6 +493,8 @@ def check_restore(store):
     wait_until(
         lambda: store.admin(last, "restore-window?bucket=restored")["earliest"] == at, "the window"
     )
+    deleted = store.admin(last, "deleted-keys?bucket=restored")["keys"]
+    assert [one["key"] for one in deleted] == list("4567")
     run = store.admin(last, "restores", "POST", {"bucket": "restored", "at": at})
     path = f"restores/{run['id']}?bucket=restored"
     wait_until(lambda: store.admin(last, path)["state"] == "done", "the restore")

@@ -109,7 +109,7 @@ async def call_everything(root, caller, named):
     documents["sts/AssumeRole"] = {name: named[name] for name in ("RoleArn", "RoleSessionName")}
     documents["lifecycle-preview"] = {"bucket": "box"}
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
-    queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories")}
+    queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories", "deleted-keys")}
     queries |= {name: {"bucket": "box"} for name in ("restores", "restores/{id}", "restore-window")}
     queries["warehouses/{bucket}/table"] = {"namespace": "a", "name": "b"}
     documents["warehouses/{bucket}/rollback"] = {"namespace": "a", "name": "b", "snapshot": "c"}

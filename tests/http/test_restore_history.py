@@ -56,6 +56,16 @@ async def merge(client, random, version_ids, key, body):
         await client.ok("PUT", key, body, headers)
 
 
+async def check_deleted_keys(client, states):
+    """Every key that is gone is listed, with a time that brings back its last content."""
+    last = {key: body for state in states for key, body in state.items()}
+    listed = await client.deleted_keys()
+    assert [one["key"] for one in listed] == sorted(last.keys() - states[-1].keys())
+    for one in listed:
+        await client.restore(one["at"], prefix=one["key"])
+        assert (await client.contents())[one["key"]] == last[one["key"]]
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_RESTORE_HISTORIES", "4"))))
 def test_random_histories_match_recorded_contents(play, monkeypatch, seed):  # noqa: C901 - one branch for each kind of change
     """The reference model is a listing of the bucket, taken through S3 after each step."""
@@ -99,9 +109,11 @@ def test_random_histories_match_recorded_contents(play, monkeypatch, seed):  # n
             else:
                 await change(client, step)
             history.append((client.mark(), await client.contents()))
+        await check_deleted_keys(client, [contents for _, contents in history])
+        last = await client.contents()
         await client.advance(HOUR_S + 1)
         assert (await client.window())["versions"] == 0
-        assert await client.contents() == history[-1][1]
+        assert await client.contents() == last
 
     play(story)
 

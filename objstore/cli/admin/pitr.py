@@ -17,7 +17,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, command_group, duration, option_group
-from objstore.cli.output import echo_response, format_size, show_progress
+from objstore.cli.output import echo_response, echo_row, format_size, show_progress
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
@@ -33,7 +33,7 @@ _HINTS: Final = {
 }
 _NEXT_STEPS: Final = {
     "incomplete restore": " To do that, add --allow-incomplete.",
-    "reaches back": " Use that time or a later one for --at.",
+    "reaches back": " Use that time or a later one for --at. `pitr list` shows the time for each deleted key.",
     "no restore window": " Look for a snapshot (`snapshot list`) or a backup. `pitr window` protects against later deletions.",
     "snapshot does not exist": " `snapshot list` shows the names.",
 }
@@ -68,20 +68,48 @@ pitr: Final = command_group(
     "Undo deletions and overwrites: restore to a point in time. A bucket or a prefix returns to its "
     "earlier state.\n\nThe bucket must have had versioning or a restore window at that "
     "time. Otherwise you need a snapshot (`snapshot restore`) or a backup (`objstore-node restore`).",
-    "pitr window photos 7d",
-    'pitr restore photos --at "10m ago" --prefix cat.jpg',
+    "pitr window photos 7d  # beforehand, unless it has versioning",
+    "pitr list photos       # after a deletion: prints the command that undoes it",
+    "pitr restore photos --prefix cat.jpg --at 2030-01-31T09:30:00.249Z",
 )
+
+
+@admin_command(
+    pitr,
+    "list",
+    "List restorable deleted keys, each with the command that restores it.\n\n--json prints one JSON object per line.",
+    "pitr list photos --prefix 2026/",
+    reads=True,
+)
+@click.argument("bucket")
+@click.option("--prefix", default="", metavar="PREFIX", help="List only keys with this prefix.")
+async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) -> None:
+    given = click.get_current_context().params
+    store = "".join(_option(name, given[name]) for name in ("url", "config", "profile"))
+    store += "".join(_option("data", path) for path in given["data"])
+    after: str | None = ""
+    note = "Found no deleted keys to restore. Only versioning or a window (`pitr window`) from before a deletion keeps them."
+    while after is not None:
+        page = await api.get(client, api.DeletedKeys, "deleted-keys", **query, after=after)
+        for one, row in api.rows(page, "keys", page.keys):
+            flag = " --allow-incomplete" if one.allow_incomplete else ""
+            command = f"objstore-node pitr restore {query['bucket']}{_option('prefix', one.key)} --at {one.at}{flag}{store}"
+            echo_row(row, f"Deleted {one.deleted}, undo with: {command}", is_json=is_json)
+            note = "A restore also reverts other keys that start with its --prefix. Add --dry-run to check first."
+        after = page.next
+    click.echo(note, err=True)
 
 
 @admin_command(
     pitr,
     "restore",
     "Restore a bucket or prefix to a point in time.\n\n"
-    "Choose a time between the upload and the deletion. Keys that were created later are deleted, so try --dry-run first, or "
-    "pass the key as --prefix. The bucket needs versioning or a restore window (`pitr window`).\n\n"
+    "To undo a deletion, run `pitr list` first: it prints this command with the right time. Keys that were created later "
+    "are deleted, so try --dry-run, or pass the key as --prefix. The bucket needs versioning or a window (`pitr window`).\n\n"
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
+    "pitr list photos  # prints the --at for each deleted key",
     'pitr restore photos --at "10m ago" --dry-run',
     "pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
 )
@@ -121,7 +149,7 @@ async def run_restore(
     echo_response(run, _report(run), is_json=is_json)
     if run.state == "done" and not (run.restored or run.failed or run.snapshot):
         click.echo(
-            "To get a deleted object back, choose a time between its upload and its deletion.",
+            f"To get a deleted object back, run `objstore-node pitr list {run.bucket}`. It shows the time to restore to.",
             err=True,
         )
     return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
@@ -258,19 +286,23 @@ def _notes(run: api.Restore) -> Iterator[str]:
         yield "This dry run changed nothing."
     elif undo := run.undo_snapshot:
         yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
-        yield f"  objstore-node snapshot restore {run.bucket} {undo}{_prefix_option(run)}"
+        yield f"  objstore-node snapshot restore {run.bucket} {undo}{_option('prefix', run.prefix)}"
     elif (run.restored or run.deleted) and not run.snapshot:
         scope = " the same prefix" if run.prefix else ""
         flag = "" if run.exact else " --allow-incomplete"
         option = flag and f" with{flag}"
         yield f"To undo it, restore{scope} to {run.started}{option}"
-        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{_prefix_option(run)}{flag}"
+        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{_option('prefix', run.prefix)}{flag}"
         if run.allow_data_loss and not run.exact:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
 
 
-def _prefix_option(run: api.Restore) -> str:
-    return f" --prefix {shlex.quote(run.prefix)}" if run.prefix else ""
+def _option(name: str, value: object) -> str:
+    """Return an option for a shell, or "" without a value. Escapes of unprintable characters work only in `$'...'`."""
+    text = str(value or "")
+    if not text.isprintable():
+        return f" --{name} $'" + "".join(f"\\x{byte:02x}" for byte in text.encode()) + "'"
+    return f" --{name} {shlex.quote(text)}" if text else ""
 
 
 def _window_lines(found: api.RestoreWindowStatus) -> Iterator[str]:

@@ -17,7 +17,7 @@ from objstore.admin.ldap import LdapPolicyChanged, LdapPolicyList, LdapTestResul
 from objstore.admin.lifecycle import LifecyclePreview
 from objstore.admin.master_keys import MasterKey, MasterKeys
 from objstore.admin.reports import AccessLogStatus, InventoryStatus, InventoryStatuses
-from objstore.admin.restores import Restore, RestoreWindowStatus
+from objstore.admin.restores import DeletedKeys, Restore, RestoreWindowStatus
 from objstore.admin.scrub import ScrubPass, ScrubStatus, UnrecoverableObject, UnrecoverablePage
 from objstore.admin.shares import Shares, ShownShare
 from objstore.admin.snapshot_schedules import SnapshotSchedule, SnapshotSchedules

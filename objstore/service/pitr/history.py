@@ -7,6 +7,7 @@ Memory does not grow with the number of versions of a key.
 
 from __future__ import annotations
 
+from bisect import insort
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -20,6 +21,7 @@ from objstore.model.restore_window import RETIRED, parse_retired_id
 __all__ = ["HistoryScan", "KeyHistory", "Listed"]
 
 PAGE_ROWS: Final = 500
+_NEWEST_MAX: Final = 1000
 
 
 class Listed(NamedTuple):
@@ -47,6 +49,17 @@ class KeyHistory(Struct):
     current: Listed | None = None
     is_damaged: bool = False
     """Whether the history is unknown, because the record of a version cannot be read."""
+    newest: list[tuple[Listed, int]] = []
+    """Up to 1,000 versions in ascending order, each with the end of its existence. Older ones cannot hide any of them."""
+
+    def deleted_at(self) -> Instant | None:
+        """Return when the key last stopped holding an object. None if it holds one now, or if no listed version shows one."""
+        changes = {time for version, until in self.newest for time in (version.arrived, until)}
+        for time in sorted(changes, reverse=True):
+            before = (one for one, until in reversed(self.newest) if one.arrived < time <= until)
+            if (version := next(before, None)) and not version.is_delete_marker:
+                return None if time == ANY_TIME_MS else Instant(time)
+        return None
 
 
 class HistoryScan:
@@ -107,6 +120,8 @@ class HistoryScan:
     def _add(self, history: KeyHistory, row: tuple[Any, ...], *, is_retired: bool) -> None:
         until, version_id = parse_retired_id(row[8]) if is_retired else (ANY_TIME_MS, row[8])
         version = Listed(row[1], version_id, row[2], row[3], row[10], (row[0], row[8]))
+        insort(history.newest, (version, until))
+        del history.newest[:-_NEWEST_MAX]
         history.is_damaged |= version.arrived < 0 and self._at < until
         if version.arrived <= self._at < until:
             history.target = _newer(history.target, version)

@@ -29,6 +29,7 @@ from objstore.model.restore_window import (
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.service.configurations import ConfigurationService
+from objstore.service.pitr.history import HistoryScan
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 
@@ -141,6 +142,11 @@ class RestoreWindows:
         )
         with suppress(Corrupt):
             await self._catalog.submit(bucket, row[0], command)
+
+    def history(self, bucket: BucketRecord, prefix: bytes) -> HistoryScan:
+        """Return a scan of the keys below a prefix, including those that only the window holds."""
+        now = self._clock.now()
+        return HistoryScan(self._catalog, bucket, prefix, now, now, has_window=has_window(bucket))
 
     async def usage(self, bucket: BucketRecord) -> tuple[int, int]:
         """Return the number and the bytes of the retired versions."""

@@ -89,6 +89,14 @@ class RestoreClient:
             return await self.api("GET", "restore-window")
         return await self.api("PUT", "restore-window", seconds=seconds)
 
+    async def deleted_keys(self, **values: Any) -> list[Any]:
+        keys: list[Any] = []
+        after: str | None = ""
+        while after is not None:
+            page = await self.api("GET", "deleted-keys", after=after, **values)
+            keys, after = keys + page["keys"], page["next"]
+        return keys
+
     async def snapshot(self, name: str = "") -> str:
         value = f"true; name={name}" if name else "true"
         response = await self.ok("PUT", "", b"", {"x-tigris-snapshot": value})

@@ -36,6 +36,7 @@ READING = [
     *("access explain --user eve --action s3:GetObject box/due", "account quota press"),
     *("bucket policy box", "bucket quota box", "locate box due"),
     *("key list eve", "lifecycle preview box", "master-key list", "master-key status"),
+    "pitr list kept",
     *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
     *("policy list", "report status box", "scrub list", "scrub status", "search box"),
     *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
