@@ -37,6 +37,7 @@ _WRITING: Final = (
     *("s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject", "s3:AbortMultipartUpload"),
     *("s3:DeleteObjectTagging", "s3:ListMultipartUploadParts", "s3:ListBucketMultipartUploads"),
 )
+_USE_COUNTS: Final = ("AttachmentCount", "PermissionsBoundaryUsageCount")
 _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
 
@@ -59,16 +60,16 @@ async def delete_policy(client: api.Client, arn: str) -> None:
     try:
         await client("iam", "DeletePolicy", PolicyArn=arn)
     except RequestError as error:
-        if "more than one version" not in str(error):
+        if error.code != "DeleteConflict":
+            raise
+        # A policy that is in use has the same error code, and must keep its versions.
+        found = await client("iam", "GetPolicy", PolicyArn=arn)
+        if any(found.findtext(f".//{count}") != "0" for count in _USE_COUNTS):
             raise
         for one in await client.members("ListPolicyVersions", "Versions", PolicyArn=arn):
             if one.findtext("IsDefaultVersion") != "true":
-                await client(
-                    "iam",
-                    "DeletePolicyVersion",
-                    PolicyArn=arn,
-                    VersionId=one.findtext("VersionId", ""),
-                )
+                version = one.findtext("VersionId", "")
+                await client("iam", "DeletePolicyVersion", PolicyArn=arn, VersionId=version)
         await client("iam", "DeletePolicy", PolicyArn=arn)
 
 
