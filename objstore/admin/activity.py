@@ -40,6 +40,8 @@ class OtherJob(msgspec.Struct, frozen=True):
     is_paused: bool = False
     parts: list[OtherJob] = []
     """The unfinished work by subject, such as a bucket, which is the `name`. Each node reports up to 100."""
+    is_blocked: bool = False
+    """All of the remaining work was tried, and waits for a drive that is offline or full."""
 
 
 class Job(OtherJob, frozen=True):
@@ -62,7 +64,7 @@ def _view(principal: AdminPrincipal, name: str, job: JobStatus) -> OtherJob:
     ended, error = iso_date(job.ended) if job.ended else None, job_error(principal, job.error)
     fields = job.is_running, job.left, job.done, ended, error, job.progress, job.total
     parts = [_view(principal, subject, job.parts[subject]) for subject in sorted(job.parts)]
-    return OtherJob(name, *fields, job.is_paused, parts)
+    return OtherJob(name, *fields, job.is_paused, parts, job.is_blocked)
 
 
 def activity_operation(activity: JobActivity) -> Operation:

@@ -129,4 +129,5 @@ def combine(one: JobStatus, other: JobStatus, *, is_shared: bool = False) -> Job
         total=count(one.total, other.total),
         is_paused=one.is_paused or other.is_paused,
         parts=parts,
+        is_blocked={job.is_blocked for job in (one, other) if job.is_running} == {True},
     )

@@ -90,7 +90,7 @@ class GarbageCollector(Job):
 
     async def status(self) -> JobStatus:
         queue = await self._catalog.garbage(before_ms=ANY_TIME_MS, limit=COUNTED_MAX)
-        return JobStatus.of_queue(len(queue))
+        return JobStatus.of_queue(len(queue), is_blocked=self._rounds.is_blocked)
 
 
 class TrashPurger(Job):

@@ -61,10 +61,12 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_paused: bool = False
     parts: dict[str, JobStatus] = {}
     """The unfinished work by subject, such as a bucket."""
+    is_blocked: bool = False
+    """All of the remaining work was tried, and waits for a drive."""
 
     @classmethod
-    def of_queue(cls, length: int) -> JobStatus:
-        return cls(is_running=length > 0, left=length)
+    def of_queue(cls, length: int, *, is_blocked: bool = False) -> JobStatus:
+        return cls(is_running=length > 0, left=length, is_blocked=is_blocked and length > 0)
 
 
 class Job(ABC):

@@ -40,6 +40,11 @@ class QueueScan(Generic[_Position]):
         self._began_s: float | None = None
         self._rest_s = 0.0
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the scan has ended and left blocked entries."""
+        return self.kept_count > 0 and not self.after
+
     def begin(self, lives: Mapping[DriveId, DriveId]) -> None:
         """Start a batch. `lives` holds the reachable drives."""
         if not self.after:

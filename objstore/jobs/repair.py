@@ -186,7 +186,8 @@ class Repairer(Job):
             self._rounds.rest(waited_s, self._data.lives())
 
     async def status(self) -> JobStatus:
-        return JobStatus.of_queue(len(await self._catalog.repairs(limit=COUNTED_MAX)))
+        queue = await self._catalog.repairs(limit=COUNTED_MAX)
+        return JobStatus.of_queue(len(queue), is_blocked=self._rounds.is_blocked)
 
     async def repair_now(self, partition: PartitionId, item: RepairItem, block: int) -> Extent:
         """Repair one block and return the extent as it is now recorded. Raises what `DataStore.repair` raises.

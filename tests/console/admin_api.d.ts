@@ -341,6 +341,7 @@ declare namespace Api {
     total: number | null;
     is_paused: boolean;
     parts: Array<OtherJob>;
+    is_blocked: boolean;
   };
   type JobsToResume = {
     kinds: Array<"lifecycle" | "notifications" | "replication">;
@@ -564,6 +565,7 @@ declare namespace Api {
     total: number | null;
     is_paused: boolean;
     parts: Array<OtherJob>;
+    is_blocked: boolean;
   };
   type Outlook = {
     scheme: string;

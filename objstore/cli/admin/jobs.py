@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +13,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, hidden_alias
 from objstore.cli.output import echo_response
@@ -29,19 +31,21 @@ job: Final = command_group(
 @admin_command(
     job,
     "list",
-    "List the background work of all nodes, with its progress.\n\nEach node counts a queue up to 1,000 entries. "
-    "The load from clients is on the console's Metrics page.",
+    "List the background work of all nodes, running imports, and the client load.\n\nEach node counts a queue up to 1,000 "
+    "entries. `status` names offline drives. The load is that of the node that responds, and appears after its first minute. "
+    "Imports need the permission objstore:ListImports, and the load objstore:GetMetrics.",
     "job list",
     reads=True,
 )
 async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     activity = await api.get(client, api.Activity, "activity")
     work, lines, busy = [], [], "waiting" if client.has_store_open else "running"
-    for one in (*activity.jobs, *activity.other_jobs):
+    for one in (*activity.jobs, *activity.other_jobs, await _imports(client)):
         needs_row = not one.parts or (one.error and not any(part.error for part in one.parts))
         for part in [one, *one.parts] if needs_row else one.parts:
             if part.is_running or part.is_paused or part.error:
-                state = "paused" if part.is_paused else "failing" if part.error else busy
+                state = "waiting" if part.is_blocked else busy
+                state = "paused" if part.is_paused else "failing" if part.error else state
                 row = {
                     "name": one.name,
                     "subject": "" if part is one else part.name,
@@ -54,7 +58,23 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     lines = lines or ["No background work is in progress."]
     lines += [f"Node {node} did not respond, so its work is missing." for node in activity.silent]
     lines += ["The server is stopped, so no job advances."] if client.has_store_open else []
+    with suppress(RequestError):  # The load needs its own permission.
+        history = await api.get(client, api.History, "metrics")
+        for last in () if client.has_store_open else history.points[-1:]:
+            rate = f"{last.requests / history.step_s:.1f} requests/s in the minute before {last.at}"
+            lines.append(f"Client load on {history.node or 'the server'}: {rate}.")
     echo_response(api.raw(activity) | {"work": work}, lines, is_json=is_json)
+
+
+async def _imports(client: api.Client) -> api.OtherJob:
+    """Return the running imports as one job. Each importer is a separate process that reports to the server."""
+    parts = []
+    with suppress(RequestError):  # They need their own permission.
+        for one in (await api.get(client, api.ImportList, "imports")).imports:
+            if one.is_running and not one.is_stale:
+                counts = one.progress.versions_left, one.progress.versions_copied
+                parts.append(api.OtherJob(one.source, True, *counts, None, one.progress.error))
+    return api.OtherJob("import", False, None, None, None, parts=parts)
 
 
 def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]:

@@ -13,6 +13,8 @@ from objstore.admin.capacity import Capacity
 from objstore.admin.changes import Changes
 from objstore.admin.clock import ClockStatus
 from objstore.admin.explain import Explanation
+from objstore.admin.history import History
+from objstore.admin.imports import ImportList
 from objstore.admin.ldap import LdapPolicyChanged, LdapPolicyList, LdapTestResult
 from objstore.admin.lifecycle import LifecyclePreview
 from objstore.admin.master_keys import MasterKey, MasterKeys
