@@ -22,7 +22,8 @@ from objstore.admin.permissions import require
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.responses import JsonResponse
 from objstore.admin.routing import MethodRoute, strict_router
-from objstore.model.errors import ClientDisconnected
+from objstore.iam.denials import DenialLog
+from objstore.model.errors import ClientDisconnected, ObjstoreError
 from objstore.tasks import cancel_and_wait
 
 __all__ = ["AdminApi", "until_disconnect"]
@@ -40,13 +41,14 @@ _BOUNDS: Final = {">=": "at least", "<=": "at most", "that's a multiple of": "a 
 class AdminApi:
     """The routes below `/v1/`, shared by the console port and the S3 port."""
 
-    def __init__(self, operations: Iterable[Operation]) -> None:
+    def __init__(self, operations: Iterable[Operation], denials: DenialLog) -> None:
         self._operations = tuple(operations)
         # The first match wins, so literal paths precede paths with parameters.
         rows = sorted(self._operations, key=lambda row: "{" in row.path)
+        serve = partial(_serve_and_record, denials)
         routes = [
             MethodRoute("GET", "/openapi.json", self._openapi),
-            *(MethodRoute(row.method, f"/{row.path}", partial(_serve, row)) for row in rows),
+            *(MethodRoute(row.method, f"/{row.path}", partial(serve, row)) for row in rows),
         ]
         v1 = strict_router(routes, "No admin API operation has this path and method.")
         self._router = strict_router([Mount("/v1", v1)], "Admin API paths start with v1/.")
@@ -67,6 +69,14 @@ class AdminApi:
 
     async def _openapi(self, _: Request) -> Response:
         return self._document
+
+
+async def _serve_and_record(denials: DenialLog, operation: Operation, request: Request) -> Response:
+    try:
+        return await _serve(operation, request)
+    except (ConsoleError, ObjstoreError) as error:
+        denials.note(error, operation.path, request_id="")
+        raise
 
 
 async def _serve(operation: Operation, request: Request) -> Response:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.admin.principal import AdminPrincipal, denial
+from objstore.iam.denials import ActionDenial
 from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
 from objstore.iam.resources import ANY_RESOURCE
 from objstore.observability import audit
-from objstore.policy.decision import decide
+from objstore.policy.decision import Decision, Source, decide
 from objstore.service.identities import ROOT
 
 __all__ = ["may", "menu_of", "require"]
@@ -57,14 +58,18 @@ def _may_create_some(principal: AdminPrincipal) -> bool:
 
 def may(principal: AdminPrincipal, action: str) -> bool:
     """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
-    caller = principal.caller
-    if action in _OF_ROOT and not caller.identity.is_root:
-        return False
     if action.startswith("s3:"):
         return principal.may(action, "*")
+    return _decide(principal, action).is_allowed
+
+
+def _decide(principal: AdminPrincipal, action: str) -> Decision:
+    caller = principal.caller
+    if action in _OF_ROOT and not caller.identity.is_root:
+        return Decision(False, Source.ADMINISTRATOR, None)
     owner = account_named(ROOT) if action.startswith("objstore:") else caller.principal.account
     question = question_of(principal.to_iam(), action, ANY_RESOURCE)
-    return decide(question, caller.rights(owner)).is_allowed
+    return decide(question, caller.rights(owner))
 
 
 def require(principal: AdminPrincipal, action: str) -> None:
@@ -72,4 +77,5 @@ def require(principal: AdminPrincipal, action: str) -> None:
     is_allowed = may(principal, action)
     audit.note_access(action, "*", is_allowed=is_allowed)
     if not is_allowed:
-        raise denial(action)
+        cause = ActionDenial(principal.caller, action, "*", _decide(principal, action))
+        raise denial(action) from cause

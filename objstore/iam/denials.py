@@ -1,4 +1,4 @@
-"""A log of recent access denials and the policy statements behind them. Clients see only the denial (s3 rule 7.4.6).
+"""A log of recent access denials and their reasons. Clients see only the denial (s3 rule 7.4.6).
 
 Denials of one kind share an entry with a count, so that a client that retries every second does not evict the others. Each
 process keeps its own denials in memory until it exits; `gather` collects those of all processes.
@@ -6,7 +6,7 @@ process keeps its own denials in memory until it exits; `gather` collects those 
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 from urllib.parse import quote
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory, compiled_policy
 from objstore.iam.ldap_view import groups_note
+from objstore.model.errors import InvalidAccessKeyId, SignatureDoesNotMatch
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord
@@ -27,7 +28,7 @@ from objstore.s3.auth_context import resource_of
 from objstore.s3.dates import iso_date
 from objstore.s3.operations import OPERATIONS
 
-__all__ = ["POLICY_TYPES", "DenialLog", "Refused", "statement_name"]
+__all__ = ["POLICY_TYPES", "ActionDenial", "DenialLog", "Refused", "statement_name"]
 
 POLICY_TYPES: Final = {
     Source.IDENTITY: "IAM Policy",
@@ -39,6 +40,8 @@ _ACTIONS: Final = {action.lower(): action for row in OPERATIONS for action in ro
 """The canonical spelling of each lower-case action."""
 _KINDS_MAX: Final = 1000
 _TOLD_AGAIN_MS: Final = 60 * MS_PER_SECOND
+_UNAUTHENTICATED: Final = "unauthenticated"
+_Kind = tuple[str, str, str, str]
 
 
 class Refused(Struct):
@@ -49,65 +52,98 @@ class Refused(Struct):
     bucket: str
     reason: str
     owner: CanonicalId | None
-    """The bucket's owner."""
+    """The bucket's owner. Only root sees an entry without one."""
     at: Instant
     """The time of the latest denial, which `resource` and `request_id` also describe."""
     resource: str = ""
     request_id: str = ""
     times: int = 0
     told: Instant | None = None
+    silent_node: str = ""
+    """If set, the entry only stands for the denials of this node, which did not respond. It is never sent to a peer."""
+
+
+class ActionDenial(Exception):
+    """The cause of a denied IAM or admin API request, as `Refusal` is for S3."""
+
+    args: tuple[Caller, str, str, Decision]
+    """The caller, the action, the resource and the decision."""
 
 
 class DenialLog:
-    """The recent denials of one process: up to 1,000 distinct combinations of user, action, bucket and reason."""
+    """The recent denials of one process: distinct combinations of user, action, bucket and reason.
+
+    Signed, anonymous and unauthenticated requests each have a table of 1,000, so that a client without a key cannot evict the
+    denials of users.
+    """
 
     def __init__(self, directory: Directory, clock: Clock) -> None:
         self._directory = directory
         self._clock = clock
-        self._kinds: OrderedDict[tuple[str, str, str, str], Refused] = OrderedDict()
+        self._tables: defaultdict[str, OrderedDict[_Kind, Refused]] = defaultdict(OrderedDict)
         self.gather: Callable[[], Awaitable[list[Refused]]] = self._gather_alone
         """Returns the denials of all processes. It is replaced where there are several."""
 
-    def note(self, refusal: Refusal, request_id: str) -> Refused | None:
-        """Record a denial. Return it if it should be logged: the first of its kind, then one per minute."""
-        asked, now = refusal.asked, self._clock.now()
-        bucket = asked.bucket
-        name = "" if bucket is None else bucket.name
-        user = asked.caller.facts.get("aws:principalarn", ("anonymous",))[0]
-        action = _ACTIONS.get(refusal.action, refusal.action)
-        kind = (user, action, name, self._reason(asked.caller, bucket, refusal.decision))
-        found = self._kinds.pop(kind, None)
-        if found is None:
-            found = Refused(*kind, None if bucket is None else bucket.owner, now)
-        self._kinds[kind] = found
-        if len(self._kinds) > _KINDS_MAX:
-            self._kinds.popitem(last=False)
-        found.resource = quote(resource_of(asked), safe=":/*")  # keys may hold anything
-        found.request_id, found.at = request_id, now
-        found.times += 1
-        if found.told is not None and 0 <= now - found.told < _TOLD_AGAIN_MS:
+    def note(self, error: Exception, operation: str, request_id: str) -> Refused | None:
+        """Record an error if it is a denial. Return a policy denial to be logged: the first of its kind, then one per minute."""
+        cause, bucket = error.__cause__, None
+        if isinstance(cause, Refusal):
+            caller, bucket, decision = cause.asked.caller, cause.asked.bucket, cause.decision
+            action, resource = _ACTIONS.get(cause.action, cause.action), resource_of(cause.asked)
+        elif isinstance(cause, ActionDenial):
+            caller, action, resource, decision = cause.args
+        else:
+            if isinstance(error, InvalidAccessKeyId | SignatureDoesNotMatch):
+                kind = (_UNAUTHENTICATED, operation, "", self._key_reason(error))
+                self._count(kind, None, "", request_id)
             return None
-        found.told = now
+        name, owner = ("", None) if bucket is None else (bucket.name, bucket.owner)
+        user = caller.facts.get("aws:principalarn", ("anonymous",))[0]
+        kind = (user, action, name, self._reason(caller, bucket, decision))
+        found = self._count(kind, owner, resource, request_id)
+        if found.told is not None and 0 <= found.at - found.told < _TOLD_AGAIN_MS:
+            return None
+        found.told = found.at
         return found
 
     async def list_refused_requests(self, call: IamCall) -> Answer:
         """List the denials on the caller's buckets, or for root all, newest first."""
-        is_root = call.caller.identity.is_root
-        latest = sorted(_merged(await self.gather()), key=lambda one: one.at, reverse=True)
-        shown = (
-            latest
-            if is_root
-            else [_for_tenant(call, one) for one in latest if one.owner == call.account]
-        )
-        elements = [(f"{number:04}", _element(one)) for number, one in enumerate(shown)]
-        return page_of(call, "RefusedRequests", elements)
+        is_root, found = call.caller.identity.is_root, await self.gather()
+        silent = [one.silent_node if is_root else "" for one in found if one.silent_node]
+        shown = _merged(one for one in found if not one.silent_node)
+        if not is_root:
+            shown = [_for_tenant(call, one) for one in shown if one.owner == call.account]
+        elements = [(f"{number:06}", _element(one)) for number, one in enumerate(shown)]
+        return page_of(call, "RefusedRequests", elements, SilentNodes=silent)
 
     def own(self) -> list[Refused]:
-        """Return the denials of this process, newest first."""
-        return list(reversed(self._kinds.values()))
+        """Return the denials of this process, each table newest first."""
+        return [one for table in self._tables.values() for one in reversed(table.values())]
 
     async def _gather_alone(self) -> list[Refused]:
         return self.own()
+
+    def _count(
+        self, kind: _Kind, owner: CanonicalId | None, resource: str, request_id: str
+    ) -> Refused:
+        table = self._tables[kind[0] if kind[0] in {"anonymous", _UNAUTHENTICATED} else "signed"]
+        found = table[kind] = table.pop(kind, Refused(*kind, owner, Instant(0)))
+        if len(table) > _KINDS_MAX:
+            table.popitem(last=False)
+        # Object keys and IAM parameters may hold anything.
+        found.resource = quote(resource[:2048], safe=":/*", errors="replace")
+        found.request_id, found.at = request_id, self._clock.now()
+        found.times += 1
+        return found
+
+    def _key_reason(self, error: InvalidAccessKeyId | SignatureDoesNotMatch) -> str:
+        """Name only a key that exists, because an unknown one may be a secret that was typed in its place."""
+        key = str(error.detail.get("aws_access_key_id", ""))
+        is_known = self._directory.is_key_taken(key)
+        if isinstance(error, SignatureDoesNotMatch):
+            name = f"access key {key}" if is_known else "a temporary access key"
+            return f"wrong secret key for {name}, or the request was changed after signing"
+        return f"access key {key} is disabled or expired" if is_known else "unknown access key"
 
     def _reason(self, caller: Caller, bucket: BucketRecord | None, decision: Decision) -> str:
         if decision.statement is None:
@@ -123,18 +159,13 @@ def _for_tenant(call: IamCall, refused: Refused) -> Refused:
     return refused if is_own else replace(refused, reason=kind)
 
 
-def _merged(found: Iterable[Refused]) -> Iterable[Refused]:
-    """Merge the entries of the same kind."""
-    kinds: dict[tuple[str, str, str, str], Refused] = {}
-    for one in found:
+def _merged(found: Iterable[Refused]) -> list[Refused]:
+    """Merge the entries of the same kind, and sort them newest first."""
+    kinds: dict[_Kind, Refused] = {}
+    for one in sorted(found, key=lambda refused: refused.at, reverse=True):
         kind = (one.user, one.action, one.bucket, one.reason)
-        other = kinds.get(kind)
-        if other is None:
-            kinds[kind] = one
-        else:
-            latest = max(one, other, key=lambda refused: refused.at)
-            kinds[kind] = replace(latest, times=one.times + other.times)
-    return kinds.values()
+        kinds.setdefault(kind, replace(one, times=0)).times += one.times
+    return list(kinds.values())
 
 
 def statement_name(

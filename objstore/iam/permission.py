@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from objstore.iam.call import IamCall
+from objstore.iam.denials import ActionDenial
 from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
 from objstore.iam.owner_guard import protect_owner
@@ -68,7 +69,7 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
         raise Denied(
             f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
             f"identity-based policy allows the {action} action"
-        )
+        ) from ActionDenial(caller, action, resource.arn, decision)
 
 
 def _is_local_namesake(caller: Caller, resource: Resource) -> bool:

@@ -198,6 +198,7 @@ def test_refusals_say_which_statement_decided(run):
             (4, "Resource Policy, box: Frozen"),
         ]
         assert not any("a%01b" in str(event) for event in told)
+        web.clock.at += 1  # Denials of the same millisecond have no order.
         nobody = RawCall("GET", "/box/k", (), (("host", HOST),))
         assert (await web.send(nobody)).status == 403
         listed = await Iam(web).do("ListRefusedRequests")

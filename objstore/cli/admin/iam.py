@@ -111,6 +111,12 @@ async def add_user(
     chosen = chosen_key(**credentials)
     known = await all_policies(client) if policies else []
     arns = [resolve(one, known) for one in policies]
+    for bucket in buckets:
+        try:
+            await client.bucket("GET", bucket, "location")
+        except RequestError as error:  # The credentials need no permission on the bucket.
+            if error.code == "NoSuchBucket":
+                echo(f"Warning: bucket {bucket} does not exist. `bucket add` creates it.", err=True)
     await client("iam", "CreateUser", UserName=name)
     try:
         for arn in arns:
@@ -403,13 +409,14 @@ async def explain(
     access,
     "denied",
     "List the requests denied since the server started, with the reasons.\n\n"
-    "A reason that names a policy is an explicit Deny in it; a `Resource Policy` is the bucket policy. Of equal denials in a "
-    "bucket, the newest is shown. An unknown key or a wrong secret is not listed: the client's error code names those.",
+    "Of equal denials, the newest is shown. Root sees all buckets, and also wrong secret keys, unknown or disabled access keys, "
+    "and denied IAM and store-wide admin actions. Other callers see only the denials on their account's buckets.",
     "access denied",
     reads=True,
 )
 async def denied(client: api.Client, *, is_json: bool) -> None:
-    found = await client.members("ListRefusedRequests", "RefusedRequests")
+    found = await client.members("ListRefusedRequests", "*")  # RefusedRequests and SilentNodes
+    silent = sorted({one.text or "" for one in found if len(one) == 0})  # repeated on each page
     rows = [
         _fields(
             one,
@@ -421,10 +428,24 @@ async def denied(client: api.Client, *, is_json: bool) -> None:
             reason="Reason",
         )
         for one in found
+        if len(one) > 0
     ]
-    echo_response({"requests": rows}, ("  ".join(row.values()) for row in rows), is_json=is_json)
+    echo_response({"requests": rows, "silent": silent}, map(_denial_line, rows), is_json=is_json)
+    for node in silent:  # Only root is given the address.
+        echo(f"The list is incomplete: {node or 'a node'} did not respond.", err=True)
     if not found:
         echo("No requests have been denied since the server started.", err=True)
+
+
+def _denial_line(row: dict[str, str]) -> str:
+    """Spell out an explicit Deny, whose reason is `TYPE, POLICY: STATEMENT`, or only `TYPE` for another account's policy."""
+    kind, _, names = row["reason"].partition(", ")
+    if kind.endswith(" Policy"):
+        name, _, statement = names.partition(": ")
+        named = {"IAM Policy": f"IAM policy {name}", "Resource Policy": f"policy of bucket {name}"}
+        where = named.get(kind, kind.lower()).strip() + (statement and f" ({statement})")
+        row = row | {"reason": f"denied by a Deny statement in the {where}"}
+    return "  ".join(value or "-" for value in row.values())
 
 
 access.add_command(hidden_alias(denied, "refused"))

@@ -119,7 +119,7 @@ def mount_console(
         if gateway.ldap.is_enabled
         else None,
     )
-    api = AdminApi([*_operations(parts, gateway), *store_operations])
+    api = AdminApi([*_operations(parts, gateway), *store_operations], gateway.refused)
     find_version = gateway.services.lists.find_version
     console = console_app(
         sessions,

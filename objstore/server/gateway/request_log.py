@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import structlog
 
-from objstore.iam.denials import DenialLog, Refused
+from objstore.iam.denials import DenialLog
 from objstore.model.errors import ClientDisconnected, ObjstoreError
 from objstore.observability.metrics import Metrics
-from objstore.s3.access import Refusal
 
 __all__ = ["RequestLog"]
 
@@ -57,8 +56,16 @@ class RequestLog:
         """Log why a request was rejected. The response does not reveal server-side causes to the client."""
         if isinstance(error, ClientDisconnected):
             return
-        if isinstance(error.__cause__, Refusal) and self._refused is not None:
-            self._log_denial(self._refused.note(error.__cause__, request_id))
+        if self._refused and (refused := self._refused.note(error, operation, request_id)):
+            _log.info(  # The object key is omitted, because it is user data.
+                "access_refused",
+                request_id=refused.request_id,
+                user=refused.user,
+                action=refused.action,
+                bucket=refused.bucket,
+                reason=refused.reason,
+                times=refused.times,
+            )
         if status >= _FAULT_STATUS and status != _NOT_IMPLEMENTED:
             _log.warning(
                 "request_failed",
@@ -69,20 +76,6 @@ class RequestLog:
             )
         elif self._is_verbose:  # without its values, which are user data
             _log.debug("request_refused", request_id=request_id, reason=type(error).__name__)
-
-    @staticmethod
-    def _log_denial(refused: Refused | None) -> None:
-        """Log the policy statement that denied a request. The object key is omitted, because it is user data."""
-        if refused is not None:
-            _log.info(
-                "access_refused",
-                request_id=refused.request_id,
-                user=refused.user,
-                action=refused.action,
-                bucket=refused.bucket,
-                reason=refused.reason,
-                times=refused.times,
-            )
 
     def request_failed(self, operation: str, request_id: str, error: BaseException) -> None:
         """Log an unexpected exception with its traceback. A client disconnect is not an error."""

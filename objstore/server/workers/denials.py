@@ -8,7 +8,8 @@ from typing import Final
 
 from objstore.iam.denials import DenialLog, Refused
 from objstore.model.errors import Unavailable
-from objstore.rpc.client import Client
+from objstore.model.instant import Instant
+from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
@@ -34,13 +35,15 @@ def gather_from_workers(
     router.register(ALL_REFUSED, lambda _: denials.gather())  # `gather_from_nodes` replaces it
 
 
-def gather_from_nodes(router: Router, denials: DenialLog, peers: Sequence[Client]) -> None:
-    """In a cluster, after `gather_from_workers`: include the peers that respond, and serve this node's log to them."""
+def gather_from_nodes(router: Router, denials: DenialLog, peers: Sequence[RemoteNode]) -> None:
+    """In a cluster, after `gather_from_workers`: include the peers' logs, name silent peers, and serve this node's log."""
     of_node = denials.gather
 
     async def gather() -> list[Refused]:
         results = await REFUSED.broadcast(peers, None, timeout_s=_PEER_TIMEOUT_S)
-        return list(chain(await of_node(), *results.responses.values()))
+        blank = ("", "", "", "", None, Instant(0))
+        silent = [Refused(*blank, silent_node=peer.address) for peer in results.errors]
+        return list(chain(await of_node(), *results.responses.values(), silent))
 
     denials.gather = gather
     router.register(REFUSED, lambda _: of_node())

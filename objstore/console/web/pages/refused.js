@@ -64,7 +64,7 @@ const Table = ({ rows }) =>
     h(
       "tbody",
       null,
-      rows.map((row) => h(Row, { row, key: row.RequestId + row.ActionName })),
+      rows.map((row) => h(Row, { row, key: row.RequestId + row.ActionName + row.PrincipalArn + row.Reason })),
     ),
   );
 
@@ -75,6 +75,7 @@ function Row({
   const name = arn.split(/[:/]/).at(-1) ?? arn;
   // A user of another account is not the user of the same name in this one.
   const isUser = arn.startsWith(`arn:aws:iam::${useSession()?.user?.account_id}:user/`);
+  const isFixable = isUser && action.startsWith("s3:");
   const time = new Date(at);
   const resource = decodeURIComponent(ResourceArn);
   return h(
@@ -102,7 +103,7 @@ function Row({
     h(
       "td",
       { class: "tools below" },
-      isUser &&
+      isFixable &&
         h(
           "a",
           {
@@ -112,7 +113,7 @@ function Row({
           },
           t("explain"),
         ),
-      isUser &&
+      isFixable &&
         reason.startsWith(NOTHING_ALLOWS) &&
         h(
           Button,

@@ -15,7 +15,7 @@ def remembers(times: int) -> DenialLog:
     """Return the list of a process that refused one thing so often."""
     refused = DenialLog(None, None)
     kind = ("ann", "s3:GetObject", "box", "nothing allows it")
-    refused._kinds[kind] = Refused(*kind, None, Instant(times), times=times)
+    refused._tables["signed"][kind] = Refused(*kind, None, Instant(times), times=times)
     return refused
 
 
@@ -35,5 +35,8 @@ def test_whichever_node_is_asked_tells_of_those_that_answer() -> None:
     """Behind a load balancer nobody knows which machine refused him; one that is away must not hide what the others know."""
     asked, other = remembers(1), remembers(2)
     online = RouterClient(router_with(gather_from_nodes, other, []))
-    gather_from_nodes(Router(), asked, [online, RouterClient(Router())])
-    assert [found.times for found in anyio.run(asked.gather)] == [1, 2]
+    silent = RouterClient(Router())
+    silent.address = "node3:9001"
+    gather_from_nodes(Router(), asked, [online, silent])
+    found = [(one.times, one.silent_node) for one in anyio.run(asked.gather)]
+    assert found == [(1, ""), (2, ""), (0, "node3:9001")]
