@@ -18,13 +18,13 @@ from objstore.model.digests import decode_digest, encode_digest, traits_of
 from objstore.model.errors import (
     BadRequestError,
     EntityTooLarge,
-    InvalidArgument,
     InvalidDigest,
     MalformedTrailer,
     MissingContentLength,
     NotImplementedByStore,
 )
 from objstore.model.limits import SINGLE_PUT_BYTES_MAX
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.header_plan import CHECKSUM_PREFIX, PLANS
 from objstore.s3.request import Headers, S3Request
 
@@ -196,10 +196,8 @@ def _announced_size(headers: Headers, size_bytes_max: int, *, is_required: bool)
             return 0
         raise MissingContentLength
     if not (value.isdigit() and value.isascii() and len(value) <= _SIZE_DIGITS_MAX):
-        raise InvalidArgument(
-            "The length of the body must be a whole number.",
-            argument_name=name,
-            argument_value=value,
+        raise invalid_argument(
+            "The length of the body must be a whole number.", name=name, value=value
         )
     size = int(value)
     if size > size_bytes_max:

@@ -10,7 +10,7 @@ from objstore.model.errors import BadRequestError, InvalidArgument, KeyTooLong
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
 from objstore.model.snapshots import parse_snapshot_id
-from objstore.s3.arguments import parse_version_id
+from objstore.s3.arguments import invalid_argument, parse_version_id
 from objstore.s3.conditional import parse_write_conditions
 from objstore.s3.encryption import source_customer_key
 from objstore.s3.inputs import CopySource
@@ -47,10 +47,10 @@ def selected_snapshot(text: str | None) -> int:
     """Parse the value of `SNAPSHOT_VERSION`, or return 0 for None. Raises `InvalidArgument`."""
     snapshot_id = 0 if text is None else parse_snapshot_id(text)
     if snapshot_id is None:
-        raise InvalidArgument(
+        raise invalid_argument(
             f"{SNAPSHOT_VERSION} must be the ID of a snapshot, as its creation or listing gives it.",
-            argument_name=SNAPSHOT_VERSION,
-            argument_value=(text or "")[:200],
+            name=SNAPSHOT_VERSION,
+            value=(text or "")[:200],
         )
     return snapshot_id
 
@@ -83,11 +83,11 @@ def parse_source_range(text: str | None) -> tuple[int, int] | None:
         return None
     match = _RANGE.fullmatch(text)
     if match is None or int(match[2]) < int(match[1]):
-        raise InvalidArgument(
+        raise invalid_argument(
             "The x-amz-copy-source-range value must be of the form bytes=first-last where first "
             "and last are the zero-based offsets of the first and last bytes to copy",
-            argument_name=_RANGE_HEADER,
-            argument_value=text,
+            name=_RANGE_HEADER,
+            value=text,
         )
     return int(match[1]), int(match[2])
 
@@ -98,10 +98,10 @@ def check_source_range(source_range: tuple[int, int], size: int) -> None:
     if first >= size:
         raise BadRequestError("The specified copy range is invalid for the source object size")
     if last >= size:
-        raise InvalidArgument(
+        raise invalid_argument(
             f"Range specified is not valid for source object of size: {size}",
-            argument_name=_RANGE_HEADER,
-            argument_value=f"bytes={first}-{last}",
+            name=_RANGE_HEADER,
+            value=f"bytes={first}-{last}",
         )
 
 
@@ -114,4 +114,4 @@ def _decoded(text: str, value: str) -> str:
 
 
 def _refused(text: str, value: str) -> InvalidArgument:
-    return InvalidArgument(text, argument_name=_HEADER, argument_value=value)
+    return invalid_argument(text, name=_HEADER, value=value)

@@ -12,9 +12,10 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.errors import InvalidArgument, KeyTooLong
+from objstore.model.errors import KeyTooLong
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import ObjectKey
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.request import Headers, S3Request
 from objstore.s3.signature import SIGNATURE_FIELDS
 
@@ -60,16 +61,14 @@ def meant_by_form(request: S3Request, form: Mapping[str, str]) -> S3Request:
 def _key(form: Mapping[str, str]) -> ObjectKey:
     text = form.get("key", "")
     if not text:
-        raise InvalidArgument(
+        raise invalid_argument(
             "Bucket POST must contain a field named 'key'.  If it is specified, please check the order of the fields.",
-            argument_name="key",
-            argument_value="",
+            name="key",
+            value="",
         )
     if "\0" in text:
-        raise InvalidArgument(
-            "An object key must not contain a NUL character.",
-            argument_name="key",
-            argument_value=text,
+        raise invalid_argument(
+            "An object key must not contain a NUL character.", name="key", value=text
         )
     key = text.encode()
     if len(key) > KEY_BYTES_MAX:

@@ -13,9 +13,10 @@ from itertools import chain
 from typing import Final
 from unicodedata import category
 
-from objstore.model.errors import InvalidArgument, InvalidRedirectLocation, MetadataTooLarge
+from objstore.model.errors import InvalidRedirectLocation, MetadataTooLarge
 from objstore.model.limits import REDIRECT_LOCATION_BYTES_MAX, USER_METADATA_BYTES_MAX
 from objstore.model.objects import SystemMetadata, UserMetadata
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.header_plan import PLANS, USER_METADATA_PREFIX
 
 __all__ = [
@@ -77,9 +78,7 @@ def _verbatim(headers: Mapping[str, str], name: str) -> str | None:
     if not value:
         return None
     if not value.isprintable() and _CONTROL.search(value) is not None:
-        raise InvalidArgument(
-            "Header value contains control characters.", argument_name=name, argument_value=value
-        )
+        raise invalid_argument("Header value contains control characters.", name=name, value=value)
     return value
 
 
@@ -105,10 +104,8 @@ def user_metadata(headers: Mapping[str, str], *, decodes_words: bool = True) -> 
     for header in PLANS[tuple(headers)].metadata:
         name, value = header[_PREFIX_LENGTH:], headers[header]
         if _TOKEN.fullmatch(name) is None:
-            raise InvalidArgument(
-                "Metadata names must be valid header names.",
-                argument_name=header,
-                argument_value=value,
+            raise invalid_argument(
+                "Metadata names must be valid header names.", name=header, value=value
             )
         found.append((name, decode_words(value) if decodes_words else value))
     if found:

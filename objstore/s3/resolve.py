@@ -26,6 +26,7 @@ from objstore.model.errors import (
     ObjstoreError,
     PreconditionFailed,
 )
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.minio_extensions import refuse_parameters
 from objstore.s3.misdirected import require_level, require_named
 from objstore.s3.operation import Operation
@@ -262,10 +263,8 @@ def _refuse_repetition(query: Query) -> None:
     seen: set[str] = set()
     for name, value in query.pairs:
         if name in seen and name in _NEVER_TWICE:
-            raise InvalidArgument(
-                f"The query parameter {name} must not be repeated.",
-                argument_name=name,
-                argument_value=value,
+            raise invalid_argument(
+                f"The query parameter {name} must not be repeated.", name=name, value=value
             )
         seen.add(name)
 
@@ -278,10 +277,8 @@ def _refuse_leftovers(operation: Operation, query: Query, level: _Level, flag: s
             continue
         if name == _VERSION and operation.method not in _READS:
             # Ignoring it would add a new version although the caller addressed an old one.
-            raise InvalidArgument(
-                "This operation does not accept a version-id.",
-                argument_name=name,
-                argument_value=query.first[name],
+            raise invalid_argument(
+                "This operation does not accept a version-id.", name=name, value=query.first[name]
             )
         if name not in _SELECTORS:
             continue
@@ -320,18 +317,16 @@ def _refuse_sources(operation: Operation, headers: Headers) -> None:
     """Reject a copy or rename source header on any other operation."""
     for name, verb in ((_COPY_SOURCE, "copy"), (_RENAME_SOURCE, "rename")):
         if name in headers and name not in operation.headers:
-            raise InvalidArgument(
+            raise invalid_argument(
                 f"You can only specify a {verb} source header for {verb} requests.",
-                argument_name=name,
-                argument_value=headers[name],
+                name=name,
+                value=headers[name],
             )
 
 
 def _conflict(one: str, other: str) -> InvalidArgument:
-    return InvalidArgument(
-        f"Conflicting query string parameters: {one}, {other}",
-        argument_name="ResourceType",
-        argument_value=one,
+    return invalid_argument(
+        f"Conflicting query string parameters: {one}, {other}", name="ResourceType", value=one
     )
 
 
@@ -367,8 +362,8 @@ def _key_not_expected(method: str, flag: str) -> str:
 def _incomplete(operation: Operation) -> ObjstoreError:
     """Return the error for a request that lacks a parameter or header that its subresource requires."""
     for name in (*operation.query, *dict(operation.values)):
-        return InvalidArgument(
-            f"Missing or invalid required parameter: {name}", argument_name=name, argument_value=""
+        return invalid_argument(
+            f"Missing or invalid required parameter: {name}", name=name, value=""
         )
     return BadRequestError(
         f"Missing required header for this request: {', '.join(operation.headers)}"

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from objstore.model.errors import InvalidArgument
+from objstore.s3.arguments import invalid_argument
 
 __all__ = ["bucket_listing", "decode_token", "encode_token", "object_listing"]
 
@@ -42,10 +42,8 @@ def decode_token(token: str, *, context: Sequence[bytes]) -> bytes:
     """Return the position. Raises `InvalidArgument` for everything that `encode_token` did not make for `context`."""
     position = _position_of(token, context)
     if position is None:
-        raise InvalidArgument(
-            "The continuation token provided is incorrect",
-            argument_name="continuation-token",
-            argument_value=token,
+        raise invalid_argument(
+            "The continuation token provided is incorrect", name="continuation-token", value=token
         )
     return position
 

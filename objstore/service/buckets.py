@@ -12,7 +12,6 @@ from objstore.model.errors import (
     BucketAlreadyExists,
     BucketAlreadyOwnedByYou,
     BucketNotEmpty,
-    InvalidArgument,
     InvalidBucketAclWithObjectOwnership,
     InvalidBucketName,
     InvalidBucketState,
@@ -26,6 +25,7 @@ from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import BucketRecord, Versioning
 from objstore.model.warehouse import is_warehouse
 from objstore.s3.acl import WITH_LISTS, for_others
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
 from objstore.s3.inputs import (
@@ -125,10 +125,8 @@ class BucketService:
         """Validate the `bucket-region` filter. Raises `InvalidArgument` for an invalid region (s3 rule 5.6.2)."""
         if region in (None, self._region) or _REGION_OF_AWS.fullmatch(region or ""):
             return region
-        raise InvalidArgument(
-            f"Argument value {region} is not a valid AWS Region",
-            argument_name="bucket-region",
-            argument_value=region,
+        raise invalid_argument(
+            f"Argument value {region} is not a valid AWS Region", name="bucket-region", value=region
         )
 
     def _region_of_new(self, constraint: str | None) -> str:

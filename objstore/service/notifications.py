@@ -14,6 +14,7 @@ from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import Configuration
 from objstore.s3.configurations.notification import NOTIFICATION, NotificationRequest
 from objstore.s3.events import EventEncoder, encode_test_event
@@ -109,8 +110,8 @@ class NotificationService:
 
 
 def _invalid_destination(arn: str, cause: str) -> InvalidArgument:
-    return InvalidArgument(
+    return invalid_argument(
         f"Unable to validate the following destination configurations: {arn}. {cause}",
-        argument_name=arn,
-        argument_value=cause,
+        name=arn,
+        value=cause,
     )

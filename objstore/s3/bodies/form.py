@@ -24,6 +24,7 @@ from objstore.model.errors import (
     MaxPostPreDataLengthExceeded,
 )
 from objstore.model.limits import FORM_FIELDS_BYTES_MAX, KIB, MIB
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.minio_extensions import refuse_field
 from objstore.s3.target import header_text
 
@@ -183,9 +184,7 @@ class FormDecoder:
         elif not self.is_at_file:
             if any(name.lower() == known.lower() for known in self.fields):
                 # With duplicates, the policy could be checked against one value while the other is stored.
-                raise InvalidArgument(
-                    "POST requires each field only once.", argument_name=name, argument_value=""
-                )
+                raise invalid_argument("POST requires each field only once.", name=name, value="")
             refuse_field(name)
             self._field = name
 
@@ -232,8 +231,6 @@ def _base_name(names: dict[str, str]) -> str | None:
 
 
 def _not_one_file(count: int) -> InvalidArgument:
-    return InvalidArgument(
-        "POST requires exactly one file upload per request.",
-        argument_name=_FILE,
-        argument_value=str(count),
+    return invalid_argument(
+        "POST requires exactly one file upload per request.", name=_FILE, value=str(count)
     )

@@ -13,6 +13,7 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.website import WEBSITE_CODEC, Redirect, RoutingRule, WebsiteConfiguration
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
 from objstore.s3.xml import Element, nested, optional_tags
@@ -35,10 +36,10 @@ def _parse(root: Element) -> WebsiteConfiguration:
     root.only(("RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules"))
     if (target := root.child("RedirectAllRequestsTo")) is not None:
         if len(root.children) > 1:
-            raise InvalidArgument(
+            raise invalid_argument(
                 "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.",
-                argument_name="RedirectAllRequestsTo",
-                argument_value="not null",
+                name="RedirectAllRequestsTo",
+                value="not null",
             )
         target.only(("HostName", "Protocol"))
         required(target.text_of("HostName"))
@@ -52,18 +53,16 @@ def _parse(root: Element) -> WebsiteConfiguration:
 
 def _parse_index(element: Element | None) -> str:
     if element is None:
-        raise InvalidArgument(
+        raise invalid_argument(
             "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty",
-            argument_name="IndexDocument",
-            argument_value="null",
+            name="IndexDocument",
+            value="null",
         )
     element.only(("Suffix",))
     suffix = _key(element, "Suffix") or ""
     if not suffix or "/" in suffix:
-        raise InvalidArgument(
-            "The IndexDocument Suffix is not well formed",
-            argument_name="IndexDocument",
-            argument_value=suffix,
+        raise invalid_argument(
+            "The IndexDocument Suffix is not well formed", name="IndexDocument", value=suffix
         )
     return suffix
 

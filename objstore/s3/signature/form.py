@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from objstore.model.errors import AccessDenied, InvalidAccessKeyId, InvalidArgument
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.keys import SigningKey
 from objstore.s3.signature.outcome import UNSIGNED, Anonymous, Authenticated, Mechanism
 from objstore.s3.signature.scope import Blame, parse_scope
@@ -53,10 +54,10 @@ def _complete(fields: Mapping[str, str], names: Mapping[str, str]) -> list[str]:
     """Return the values of the signature fields, all of which are required."""
     for name, spelled in names.items():
         if name not in fields:
-            raise _bad_field(
+            raise invalid_argument(
                 f"Bucket POST must contain a field named '{spelled}'.  If it is specified, please check the order of the fields.",
-                spelled,
-                "",
+                name=spelled,
+                value="",
             )
     return [fields[name] for name in names]
 
@@ -64,8 +65,10 @@ def _complete(fields: Mapping[str, str], names: Mapping[str, str]) -> list[str]:
 def _version_4(values: list[str], fields: Mapping[str, str], trust: Trust) -> Authenticated:
     algorithm, credential, date, signature = values
     if algorithm != ALGORITHM.decode("ascii"):
-        raise _bad_field(
-            'X-Amz-Algorithm only supports "AWS4-HMAC-SHA256"', "X-Amz-Algorithm", algorithm
+        raise invalid_argument(
+            'X-Amz-Algorithm only supports "AWS4-HMAC-SHA256"',
+            name="X-Amz-Algorithm",
+            value=algorithm,
         )
     try:
         scope = parse_scope(credential.encode(), trust.region, _BLAME)
@@ -73,7 +76,9 @@ def _version_4(values: list[str], fields: Mapping[str, str], trust: Trust) -> Au
         error.detail |= {"argument_name": "X-Amz-Credential", "argument_value": credential}
         raise
     if parse_basic(date.encode()) is None:
-        raise _bad_field("X-Amz-Date must be formated via ISO8601 Long format", "X-Amz-Date", date)
+        raise invalid_argument(
+            "X-Amz-Date must be formated via ISO8601 Long format", name="X-Amz-Date", value=date
+        )
     secret = _secret(scope.access_key, trust)
     key = trust.keys.key_for(secret, date=scope.date, region=scope.region)
     policy, provided = fields["policy"].encode(), signature.encode()
@@ -111,7 +116,3 @@ def _proof(access_key: str, signature: bytes, fields: Mapping[str, str]) -> Auth
         _NO_KEY,
         fields.get("x-amz-security-token"),
     )
-
-
-def _bad_field(text: str, name: str, value: str) -> InvalidArgument:
-    return InvalidArgument(text, argument_name=name, argument_value=value)

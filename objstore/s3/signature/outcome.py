@@ -12,7 +12,8 @@ from typing import Final
 import msgspec
 
 from objstore.model.digests import EMPTY_SHA256
-from objstore.model.errors import BadRequestError, InvalidArgument
+from objstore.model.errors import BadRequestError
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.keys import SERVICE, SigningKey
 
 __all__ = [
@@ -92,12 +93,12 @@ def parse_payload(value: bytes) -> Payload:
             pass
     if value in _ECDSA:
         raise BadRequestError(MECHANISM_NOT_SUPPORTED)
-    raise InvalidArgument(
+    raise invalid_argument(
         "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER, "
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid "
         "sha256 value.",
-        argument_name="x-amz-content-sha256",
-        argument_value=value.decode("utf-8", "replace"),
+        name="x-amz-content-sha256",
+        value=value.decode("utf-8", "replace"),
     )
 
 

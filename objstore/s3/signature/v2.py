@@ -12,8 +12,9 @@ import hmac
 import re
 from typing import Final
 
-from objstore.model.errors import AccessDenied, BadRequestError, InvalidAccessKeyId, InvalidArgument
+from objstore.model.errors import AccessDenied, BadRequestError, InvalidAccessKeyId
 from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.canonical import SignedParts, decode_component
 from objstore.s3.signature.keys import SigningKey
 from objstore.s3.signature.outcome import (
@@ -91,10 +92,10 @@ def authenticate_header_v2(
     """Verify a request with `Authorization: AWS KEY:SIGNATURE` (s3 rule 2.5.5)."""
     key, _, provided = headers[b"authorization"].partition(b" ")[2].strip().rpartition(b":")
     if not key or not provided:
-        raise InvalidArgument(
+        raise invalid_argument(
             "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature",
-            argument_name="Authorization",
-            argument_value="AWS",
+            name="Authorization",
+            value="AWS",
         )
     date, amz_date = headers.get(b"date", b""), headers.get(b"x-amz-date")
     signed_at = check_request_time(parse_http_date(date if amz_date is None else amz_date), now)
