@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import structlog
 
-from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Pause, Scope
+from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     ApplyLifecycle,
@@ -98,10 +98,8 @@ class LifecycleJob(Job):
     retry_s = 3600
     """How long an entry waits after it failed."""
 
-    def __init__(
-        self, catalog: Catalog, context: LifecycleContext, pause: Pause | None = None
-    ) -> None:
-        super().__init__(pause)
+    def __init__(self, catalog: Catalog, context: LifecycleContext) -> None:
+        super().__init__()
         self._catalog = catalog
         self._context = context
         self._monotonic_s = context.clock.monotonic_s

@@ -10,7 +10,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from objstore.jobs.job import Pause
 from objstore.jobs.lifecycle import DueItem, LifecycleContext, LifecycleJob
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
@@ -43,14 +42,8 @@ class TransitionJob(LifecycleJob):
     batch_size = 1
     retry_s = 600
 
-    def __init__(
-        self,
-        catalog: Catalog,
-        data: DataStore,
-        context: LifecycleContext,
-        pause: Pause | None = None,
-    ) -> None:
-        super().__init__(catalog, context, pause)
+    def __init__(self, catalog: Catalog, data: DataStore, context: LifecycleContext) -> None:
+        super().__init__(catalog, context)
         self._data = data
         self._blocked_until_s: dict[bool, float] = {}
         """By whether the target is reduced. After a copy found no place, the next ones are postponed without an attempt."""

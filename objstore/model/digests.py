@@ -53,8 +53,6 @@ class AlgorithmTraits(msgspec.Struct, frozen=True):
     digest_bytes: int
     multipart_types: tuple[ChecksumType, ...]
     multipart_type_default: ChecksumType
-    combines: bool
-    """Whether the full-object value follows from the values of the parts."""
 
 
 _BOTH = (ChecksumType.FULL_OBJECT, ChecksumType.COMPOSITE)
@@ -63,16 +61,14 @@ _COMPOSITE = (ChecksumType.COMPOSITE,)
 
 
 def _hash_traits(digest_bytes: int) -> AlgorithmTraits:
-    return AlgorithmTraits(digest_bytes, _COMPOSITE, ChecksumType.COMPOSITE, combines=False)
+    return AlgorithmTraits(digest_bytes, _COMPOSITE, ChecksumType.COMPOSITE)
 
 
 _TRAITS: Final[Mapping[ChecksumAlgorithm, AlgorithmTraits]] = MappingProxyType(
     {
-        ChecksumAlgorithm.CRC32: AlgorithmTraits(4, _BOTH, ChecksumType.COMPOSITE, combines=True),
-        ChecksumAlgorithm.CRC32C: AlgorithmTraits(4, _BOTH, ChecksumType.COMPOSITE, combines=True),
-        ChecksumAlgorithm.CRC64NVME: AlgorithmTraits(
-            8, _FULL, ChecksumType.FULL_OBJECT, combines=True
-        ),
+        ChecksumAlgorithm.CRC32: AlgorithmTraits(4, _BOTH, ChecksumType.COMPOSITE),
+        ChecksumAlgorithm.CRC32C: AlgorithmTraits(4, _BOTH, ChecksumType.COMPOSITE),
+        ChecksumAlgorithm.CRC64NVME: AlgorithmTraits(8, _FULL, ChecksumType.FULL_OBJECT),
         ChecksumAlgorithm.SHA1: _hash_traits(20),
         ChecksumAlgorithm.SHA256: _hash_traits(32),
         ChecksumAlgorithm.SHA512: _hash_traits(64),

@@ -23,7 +23,6 @@ class CatalogStats(Struct):
     commit_s: float = 0.0
     """Time in COMMIT: writing the WAL and its fsync."""
     checkpoints: int = 0
-    checkpoint_s: float = 0.0
     wal_bytes: int = 0
     """Size of the WAL's content after the last commit (gauge)."""
     batch_sizes: Histogram = field(default_factory=lambda: Histogram(BATCH_BOUNDS))

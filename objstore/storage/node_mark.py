@@ -15,7 +15,6 @@ import xxhash
 from objstore.model.names import NodeId
 from objstore.storage.layout import NODE_NAME
 from objstore.storage.publish import replace_file
-from objstore.storage.system import SYSTEM, System
 
 __all__ = ["read_node", "write_node"]
 
@@ -39,10 +38,10 @@ def read_node(directory: Path, cluster_id: str) -> NodeId:
     return record.node_id if record == _record(cluster_id, record.node_id) else NodeId("")
 
 
-def write_node(directory: Path, cluster_id: str, node_id: NodeId, system: System = SYSTEM) -> None:
+def write_node(directory: Path, cluster_id: str, node_id: NodeId) -> None:
     """Durably record which node serves a drive. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(_record(cluster_id, node_id)), indent=2)
-    replace_file(directory / NODE_NAME, data + b"\n", system)
+    replace_file(directory / NODE_NAME, data + b"\n")
 
 
 def _record(cluster_id: str, node_id: NodeId) -> _NodeFile:

@@ -19,7 +19,6 @@ import xxhash
 from objstore.model.names import DriveId
 from objstore.storage.layout import IDENTITY_NAME, MARK_NAME
 from objstore.storage.publish import replace_file
-from objstore.storage.system import SYSTEM, System
 
 __all__ = ["StoreMark", "read_mark", "write_mark"]
 
@@ -67,11 +66,11 @@ def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
     return record.mark, record.inode != inode
 
 
-def write_mark(directory: Path, mark: StoreMark, system: System = SYSTEM) -> None:
+def write_mark(directory: Path, mark: StoreMark) -> None:
     inode = (directory / IDENTITY_NAME).stat().st_ino
     record = _MarkFile(_FORMAT_VERSION, inode, mark, _checksum(mark, inode))
     data = msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"
-    replace_file(directory / MARK_NAME, data, system)
+    replace_file(directory / MARK_NAME, data)
 
 
 def _checksum(mark: StoreMark, inode: int) -> str:

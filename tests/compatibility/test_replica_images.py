@@ -8,8 +8,8 @@ from contextlib import closing
 
 import apsw
 
-from objstore.metadata.sqlite.partition_rows import digest_of
 from tests.compatibility.released import SAMPLES
+from tests.kit.catalogues.digests import digest_of
 
 RELEASED_DIGEST = "6fc21317e660cf00048fe824994a305ba29f336ba834180fda190a1bcb09ff6a"
 """What fadf873 computes for the sample store."""

@@ -11,7 +11,7 @@ from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import BASE_FORMAT, PACKED_FORMAT, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PACKED_TABLES, PackingPermit, unpacked
-from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
+from objstore.metadata.sqlite.partition_rows import read_slices
 from objstore.metadata.sqlite.reference_walk import read_references
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.sqlite.state import InlineIds
@@ -33,6 +33,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.objects import ExtentBody, Versioning
 from objstore.sqlite.format import format_of
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.digests import digest_of
 from tests.kit.replication_sites import prefix_rule
 
 PARTITION = 3

@@ -70,10 +70,6 @@ class ResponseParser:
         self.status = 0
         self.keeps_alive = True
 
-    @property
-    def is_done(self) -> bool:
-        return self._state is _State.DONE
-
     def header(self, name: bytes) -> bytes:
         """Return the value of a header of the last head, or nothing; `name` in lower case."""
         at = self._lower.find(b"\r\n" + name + b":")

@@ -27,16 +27,7 @@ from objstore.metadata.sqlite.row_changes import ChangedRows
 from objstore.model.errors import CorruptRecord
 from objstore.model.versioned import verified_payload
 
-__all__ = [
-    "CopyId",
-    "PartitionScan",
-    "Removal",
-    "Slice",
-    "SliceDigest",
-    "digest_of",
-    "read_slices",
-    "verify",
-]
+__all__ = ["CopyId", "PartitionScan", "Removal", "Slice", "SliceDigest", "read_slices", "verify"]
 
 ROWS_MAX: Final = 250
 """The maximum number of rows in one batch of a replica image: 32 MiB with the largest inline objects, and usually far less."""
@@ -187,18 +178,6 @@ def verify(piece: Slice) -> None:
         for digest, data in (row[at : at + 2] for row in piece.rows):
             if data is not None and xxhash.xxh3_64_digest(data) != digest:
                 raise CorruptRecord("inline bytes do not match their checksum")
-
-
-def digest_of(connection: apsw.Connection, partition: int) -> bytes:
-    """Return a digest of all rows of a partition. Replicas with the same state have the same digest."""
-    digest = SliceDigest()
-    connection.execute("BEGIN")
-    try:
-        for piece in read_slices(connection, partition):
-            digest.add(piece)
-    finally:
-        connection.execute("COMMIT")
-    return digest.value()
 
 
 class SliceDigest:

@@ -14,7 +14,7 @@ the writer is idle. Under load, 8 MiB of free pages make checkpoints due, at int
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import monotonic, perf_counter
+from time import monotonic
 from typing import Final
 
 import apsw
@@ -189,7 +189,6 @@ class WalLimiter:
         return True
 
     def _checkpoint(self, mode: int) -> bool:
-        started = perf_counter()
         try:
             with self._full_errors:
                 pages_count, pages_done = self._connection.wal_checkpoint(mode=mode)
@@ -198,7 +197,6 @@ class WalLimiter:
             return False
         finally:
             self._stats.checkpoints += 1
-            self._stats.checkpoint_s += perf_counter() - started
         return True
 
     def _on_wal(self, _connection: apsw.Connection, _database: str, pages_count: int) -> int:

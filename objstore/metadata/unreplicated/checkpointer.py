@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from time import perf_counter
 from typing import Final
 
 import apsw
@@ -98,7 +97,7 @@ class Checkpointer:
         self.is_running = True
         work.add_done_callback(self._on_done)
 
-    def _on_done(self, work: asyncio.Future[tuple[int, float]]) -> None:
+    def _on_done(self, work: asyncio.Future[int]) -> None:
         self.is_running = False
         if work.cancelled():
             return
@@ -106,9 +105,8 @@ class Checkpointer:
         if isinstance(error, Exception):
             self._on_failure(error)
             return
-        before, (self._pages_done, took_s) = self._pages_done, work.result()
+        before, self._pages_done = self._pages_done, work.result()
         self._stats.checkpoints += 1
-        self._stats.checkpoint_s += took_s
         self._wal.record_checkpointed(self._pages_done)
         left = self._wal.pages_count - self._pages_done
         # No progress means a blocking reader or a full drive. The writer handles both.
@@ -116,15 +114,14 @@ class Checkpointer:
         if not self.is_finished and not self._is_paused:
             self._run()
 
-    def _checkpoint(self) -> tuple[int, float]:
-        """Run a PASSIVE checkpoint. Return (count of WAL pages now in the database file, seconds that the checkpoint took)."""
-        started = perf_counter()
+    def _checkpoint(self) -> int:
+        """Run a PASSIVE checkpoint. Return the number of WAL pages that are now in the database file."""
         try:
             if self._connection is None:
                 self._connection = self._open()
         except (apsw.Error, OSError):
             # For example, no file descriptor is left. The writer can still checkpoint on its own connection.
-            return 0, perf_counter() - started
+            return 0
         try:
             with FullErrorTranslator(self._connection):
                 _, pages_done = self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
@@ -133,7 +130,7 @@ class Checkpointer:
         if pages_done > 0 and self._descriptor >= 0:
             # SQLite syncs the file only in a complete checkpoint. Without this sync, commits would then wait for all pages.
             machine.sync_content(self._descriptor)
-        return pages_done, perf_counter() - started
+        return pages_done
 
     def _open(self) -> apsw.Connection:
         others = descriptors_of(self._path)

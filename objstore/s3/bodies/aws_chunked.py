@@ -113,11 +113,6 @@ class AwsChunkedDecoder:
             chain = ChunkChain(proof)
         return cls(chain=chain, trailer_algorithm=trailer_algorithm, size_bytes=size_bytes)
 
-    @property
-    def size_bytes(self) -> int:
-        """The number of payload bytes returned so far."""
-        return self._size - self._remaining
-
     def feed(self, data: Buffer) -> list[memoryview]:
         """Return the payload in this piece of the stream, as views of it.
 

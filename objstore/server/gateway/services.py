@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from functools import partial
-from typing import Any
 
 from objstore.api.pipeline import Handler
 from objstore.cluster.control.store import ControlStore
@@ -74,8 +72,6 @@ from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.path import WritePath
 
 __all__ = ["Services"]
-
-Method = Callable[[Any, Any], Coroutine[Any, Any, Any]]
 
 
 class Services:

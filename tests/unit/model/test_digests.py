@@ -200,7 +200,6 @@ def test_types_of_algorithms():
     for algorithm in ChecksumAlgorithm:
         traits = traits_of(algorithm)
         assert traits.multipart_type_default in traits.multipart_types
-        assert traits.combines == (ChecksumType.FULL_OBJECT in traits.multipart_types)
     assert set(traits_of(ChecksumAlgorithm.CRC32).multipart_types) == both
     assert traits_of(ChecksumAlgorithm.CRC32).multipart_type_default is ChecksumType.COMPOSITE
     nvme = traits_of(ChecksumAlgorithm.CRC64NVME)

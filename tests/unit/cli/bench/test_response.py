@@ -77,9 +77,8 @@ def test_body_without_length_ends_with_the_connection() -> None:
 def test_end_within_a_counted_body_completes_nothing() -> None:
     """A cut answer is an error, never a short success."""
     found, _ = parser()
-    found.feed(COUNTED[:-1])
+    assert not found.feed(COUNTED[:-1])
     assert not found.feed_end()
-    assert not found.is_done
 
 
 @pytest.mark.parametrize(

@@ -25,10 +25,11 @@ from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.sqlite import image_stage, partition_rows
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.image_stage import staged
-from objstore.metadata.sqlite.partition_rows import Removal, digest_of
+from objstore.metadata.sqlite.partition_rows import Removal
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import DriveUnavailable
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.waiting import until
 

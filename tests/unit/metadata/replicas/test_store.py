@@ -23,11 +23,11 @@ from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.partition_rows import digest_of
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull, Unavailable
 from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.waiting import until
 

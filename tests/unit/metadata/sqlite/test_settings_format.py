@@ -13,7 +13,7 @@ from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
-from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
+from objstore.metadata.sqlite.partition_rows import read_slices
 from objstore.metadata.sqlite.schema import METADATA
 from objstore.metadata.sqlite.state import InlineIds, SqlState
 from objstore.metadata.state_machine.apply import apply
@@ -38,6 +38,7 @@ from objstore.model.objects import Versioning
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.format import format_of
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.digests import digest_of
 from tests.kit.fakes.memory_state import MemoryState
 from tests.kit.replication_sites import prefix_rule
 

@@ -85,7 +85,6 @@ def decode(stream, *, step=None, signed=False, trailer=None, size_bytes=None):
     for start in range(0, len(stream), step):
         payload += b"".join(decoder.feed(stream[start : start + step]))
     checksum = decoder.finish()
-    assert decoder.size_bytes == len(payload)
     return payload, checksum
 
 
@@ -178,7 +177,6 @@ def test_memory_stays_bounded_inside_a_huge_chunk():
     piece = bytes(65536)
     for _ in range(20):
         assert [len(view) for view in decoder.feed(piece)] == [65536]
-    assert decoder.size_bytes == 20 * 65536
 
 
 @pytest.mark.parametrize(
