@@ -33,7 +33,6 @@ from objstore.placement import (
 )
 
 __all__ = [
-    "METADATA_WIDTH",
     "DataMembers",
     "PlacementError",
     "catalog_replicas",

@@ -21,12 +21,7 @@ from objstore.config.settings import Secret, Settings, UserSettings, build_setti
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.model.startup import StartupError
 
-__all__ = [
-    "CONFIG_ENV",
-    "first_line",
-    "is_service_link",
-    "load_settings",
-]
+__all__ = ["first_line", "is_service_link", "load_settings"]
 
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""

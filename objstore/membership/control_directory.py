@@ -13,7 +13,6 @@ from functools import partial
 from math import inf
 from pathlib import Path
 from time import monotonic
-from types import TracebackType
 from typing import Final, Self
 
 import aiofiles.os
@@ -70,12 +69,7 @@ class ControlDirectory:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exception: object) -> None:
         if self._leaving is not None:
             await asyncio.wait([self._leaving])
         self._forget_temporary()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Protocol, Self
 
 from objstore.metadata.sqlite.reader import CatalogReader
@@ -90,11 +89,6 @@ class CatalogStore:
         self.writer.start(is_dedicated=self._is_dedicated)
         return self
 
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exception: object) -> None:
         self.reader.close()
         await self.writer.close()

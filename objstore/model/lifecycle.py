@@ -17,7 +17,6 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = [
     "LIFECYCLE_CODEC",
-    "TRANSITION_BYTES_MIN",
     "Expiration",
     "Filter",
     "FilterForm",

@@ -24,7 +24,6 @@ from objstore.placement.members import MEMBERS_MAX, Member
 
 __all__ = [
     "DATA_PARTITIONS",
-    "HASH_BITS",
     "METADATA_PARTITIONS",
     "PARTITIONS_MAX",
     "Ring",

@@ -22,7 +22,6 @@ from objstore.model.errors import MalformedXml, MaxMessageLengthExceeded, Missin
 from objstore.model.limits import XML_DEPTH_MAX
 
 __all__ = [
-    "ELEMENTS_MAX",
     "NAMESPACE",
     "Element",
     "decode",

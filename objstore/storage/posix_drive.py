@@ -200,10 +200,6 @@ class PosixDrive:
     def drive_id(self) -> DriveId:
         return self._identity.drive_id
 
-    @property
-    def identity(self) -> DriveIdentity:
-        return self._identity
-
     async def ping(self) -> None:
         await self._run(self._shards.check_in_service)
 

@@ -30,13 +30,7 @@ from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
-__all__ = [
-    "ClusterStatus",
-    "ask_for_status",
-    "level_lines",
-    "lines_of",
-    "query_status",
-]
+__all__ = ["ClusterStatus", "ask_for_status", "lines_of", "query_status"]
 
 T = TypeVar("T")
 

@@ -27,7 +27,6 @@ __all__ = [
     "GATHER",
     "READ",
     "SUBMIT",
-    "WALKS",
     "GatherRequest",
     "Gathered",
     "LocalPartitions",

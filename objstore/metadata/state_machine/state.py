@@ -7,7 +7,6 @@ Rules of use
     * `apply` validates a command fully before it writes. A rejection after the first write is a bug, which the
       caller of `apply` handles by removing the command from its batch.
     * A `BucketPartition` is modified in place and persisted with `save_bucket`.
-    * `change_count` increases with every write.
 """
 
 from __future__ import annotations
@@ -104,11 +103,6 @@ class CatalogState(Protocol):
 
     *Noncurrent* rows are those of the `versions` table: noncurrent objects and all delete markers, even current ones.
     """
-
-    @property
-    def change_count(self) -> int:
-        """A counter of writes, used to detect whether a command has changed anything."""
-        ...
 
     @property
     def fence(self) -> Instant:

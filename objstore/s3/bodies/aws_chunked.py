@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import hashlib
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import EMPTY_SHA256, decode_digest
+from objstore.model.digests import EMPTY_SHA256, Buffer, decode_digest
 from objstore.model.errors import (
     BadRequestError,
     EntityTooLarge,
@@ -36,7 +36,6 @@ from objstore.s3.signature.outcome import Anonymous, Authenticated
 
 __all__ = ["AwsChunkedDecoder"]
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
 
 _CHUNK_HEADER: Final = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?\r\n")
 _LINE_END: Final = b"\r\n"

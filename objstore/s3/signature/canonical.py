@@ -22,7 +22,6 @@ from objstore.s3.memo import Memo
 
 __all__ = [
     "SIGNED_HEADERS",
-    "HeaderPairs",
     "QueryPairs",
     "SignedHeaders",
     "SignedParts",

@@ -14,7 +14,6 @@ from objstore.model.errors import check
 
 __all__ = [
     "SERVICE",
-    "SIGNING_KEYS_MAX",
     "TERMINAL",
     "CredentialSource",
     "SigningKey",

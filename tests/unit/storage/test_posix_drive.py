@@ -69,7 +69,7 @@ def test_open_removes_temporary_files_of_a_crash(open_drive, tmp_path, identity)
     drive = open_drive()
     drive.close()
     (tmp_path / "drive" / "tmp" / "half").write_bytes(b"x")
-    assert open_drive().identity == identity
+    assert open_drive().drive_id == identity.drive_id
     assert list((tmp_path / "drive" / "tmp").iterdir()) == []
 
 
@@ -93,7 +93,7 @@ def test_worker_process_can_share_a_drive_that_the_main_process_has_locked(
 ):
     drive, shard = open_drive(), make_shard(b"shared")
     settings = DriveSettings(reserve_bytes=0)
-    where = {"cluster_id": drive.identity.cluster_id, "clock": clock, "settings": settings}
+    where = {"cluster_id": "cluster-1", "clock": clock, "settings": settings}
     joined = PosixDrive.join(tmp_path / "drive", **where)
     anyio.run(joined.write, [shard])
     assert anyio.run(drive.verify, shard.header.shard_id) == shard.header
@@ -108,7 +108,7 @@ def test_worker_cannot_attach_to_a_drive_that_no_main_process_has_locked(
     """A worker that outlived its main process must not write beside the next one."""
     drive = open_drive()
     drive.close()
-    where = {"cluster_id": drive.identity.cluster_id, "clock": clock, "settings": DriveSettings()}
+    where = {"cluster_id": "cluster-1", "clock": clock, "settings": DriveSettings()}
     with pytest.raises(DriveUnavailable, match="no server has the drive open"):
         PosixDrive.join(tmp_path / "drive", **where)
     open_drive()
