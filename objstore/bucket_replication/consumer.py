@@ -16,12 +16,13 @@ from objstore.model.changes import Cursor
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
+from objstore.replication.store import DataStore
 from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
 from objstore.service.configurations import ConfigurationService
 from objstore.service.encryption import DataKeys
 from objstore.service.grants import Grants
-from objstore.service.ports import DataStore, Ids
+from objstore.service.ports import Ids
 from objstore.service.reading import ObjectReader
 from objstore.service.targets import TargetRegistry
 

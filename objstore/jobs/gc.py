@@ -19,7 +19,8 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
-from objstore.service.ports import DataStore, Ids
+from objstore.replication.store import DataStore
+from objstore.service.ports import Ids
 from objstore.storage import Drive
 
 __all__ = ["GarbageCollector", "TrashPurger"]

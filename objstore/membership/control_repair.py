@@ -61,7 +61,7 @@ RESOLVE: Final = Method[Side | None, Resolution]("control.resolve", 120.0)
 
 
 class ControlRepair:
-    """`Repairer` for `PeerSync`, and the handler of `objstore-node cluster resolve`."""
+    """Writes changes back to an etcd that has lost them, and handles `objstore-node cluster resolve`."""
 
     def __init__(self, source: ControlSource) -> None:
         self.restored_buckets: set[str] = set()
@@ -80,6 +80,7 @@ class ControlRepair:
 
     @property
     def has_conflicts(self) -> bool:
+        """Whether the last attempt needs an operator's decision."""
         if self._blocked is None:
             return False
         return self._repairing.locked() or _now_s() - self._attempted_s < _CURRENT_S

@@ -19,11 +19,11 @@ from typing import Final, Protocol
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror, Relay
-from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ETCD_UNREACHABLE, public_error
 from objstore.cluster.control.store import Item
 from objstore.cluster.peers.peer import BEAT
+from objstore.membership.control_repair import ControlRepair
 from objstore.model.errors import ObjstoreError, OtherCluster, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
@@ -31,7 +31,7 @@ from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
 from objstore.tasks import TaskScope, until_tick
 
-__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "Repairer"]
+__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync"]
 
 LAG_S: Final = 1.0
 BEHIND_S: Final = 10.0
@@ -55,19 +55,6 @@ class MirrorPeer(RemoteNode, Protocol):
     control_position: tuple[int, ...]
 
 
-class Repairer(Protocol):
-    """Writes changes back to an etcd that has lost them."""
-
-    @property
-    def has_conflicts(self) -> bool:
-        """Whether the last attempt needs an operator's decision."""
-        ...
-
-    async def repair(self, mirror: ControlDump) -> bool:
-        """Return whether etcd now has all changes of the mirror. Raises `Unavailable`."""
-        ...
-
-
 @dataclass
 class _Lag:
     """A position that a peer has reported and this node has not reached."""
@@ -83,7 +70,7 @@ class PeerSync:
         self,
         mirror: EtcdMirror,
         peers: Sequence[MirrorPeer],
-        repairer: Repairer,
+        repairer: ControlRepair,
         is_alive: Callable[[NodeId], bool],
     ) -> None:
         """`is_alive` is the failure detector's verdict: a peer that hangs stays connected for several seconds."""

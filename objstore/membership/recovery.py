@@ -16,7 +16,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import msgspec
 import structlog
@@ -25,6 +25,7 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.peers.peer import Peer
 from objstore.membership.control_backup import (
@@ -180,27 +181,11 @@ def _listed(names: Sequence[str]) -> str:
     return " and ".join(names)
 
 
-class LocalEtcd(Protocol):
-    """The on-disk data of an etcd member that this node manages. All methods block."""
-
-    def can_serve(self) -> bool:
-        """Return whether the member has data and is at the address that the other members expect."""
-        ...
-
-    def set_aside(self) -> None:
-        """Move the member's data aside for inspection, so that it starts empty."""
-        ...
-
-    def bootstrap_alone(self, recoveries: int) -> None:
-        """Make this the only member of a new etcd cluster, which the other nodes then join."""
-        ...
-
-
 class Seat(NamedTuple):
     """This node's address and its etcd membership."""
 
     address: str
-    etcd: LocalEtcd | None
+    etcd: MemberFiles | None
     """None if this node runs no etcd member."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""

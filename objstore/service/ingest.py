@@ -19,8 +19,10 @@ from objstore.encryption.streams import EncryptingReader
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, ExtentBody, InlineBody
+from objstore.replication.body_reader import BodyReader
+from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED, STANDARD
-from objstore.service.ports import BodyDigests, BodySource, Buffer, DataSource, DataStore
+from objstore.service.ports import BodyDigests, BodySource, Buffer
 from objstore.tasks import shielded
 
 __all__ = ["DISCARD_S", "Ingest", "Ingested", "is_rejection"]
@@ -121,7 +123,7 @@ class _Ingestion(msgspec.Struct):
         elif error is None or isinstance(error, Unavailable):
             self.ingest.data.report_replaced(extent, lives)
 
-    async def _write(self, body: DataSource) -> tuple[ExtentBody, BodyDigests]:
+    async def _write(self, body: BodyReader) -> tuple[ExtentBody, BodyDigests]:
         data = self.ingest.data
         extent = await data.write(self.data_id, self.part, body, is_reduced=self.is_reduced)
         self.written = extent, data.lives()
@@ -137,7 +139,7 @@ class _Continued:
 
     size: Final = None
 
-    def __init__(self, head: Buffer, rest: DataSource) -> None:
+    def __init__(self, head: Buffer, rest: BodyReader) -> None:
         self._head = memoryview(head)
         self._rest = rest
 

@@ -1,11 +1,11 @@
-"""Interfaces that the services depend on: request bodies, the data store, authorization and ID generation.
+"""Interfaces that the services depend on: request bodies, authorization and ID generation.
 
-They are defined here, with their consumer. `objstore.api`, `objstore.replication` and `permits` implement them.
+They are defined here, with their consumer. `objstore.api` and `permits` implement them.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
@@ -17,7 +17,6 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.names import (
     BucketId,
     DataId,
-    DriveId,
     ObjectKey,
     OpId,
     UploadId,
@@ -25,7 +24,7 @@ from objstore.model.names import (
     make_stamped_id,
 )
 from objstore.model.object_lock import ObjectLock
-from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion, Tags
+from objstore.model.objects import BucketRecord, Identity, ObjectVersion, Tags
 from objstore.policy.author import Author
 from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
@@ -36,8 +35,6 @@ __all__ = [
     "BodySource",
     "Buffer",
     "Call",
-    "DataSource",
-    "DataStore",
     "Handler",
     "Ids",
     "ImpliedRequest",
@@ -100,54 +97,6 @@ class BodySource(Protocol):
 
         Raises `BadDigest`, `PayloadHashMismatch`, `IncompleteBody` or `MalformedTrailer`.
         """
-        ...
-
-
-class DataSource(Protocol):
-    """The bytes of a body without its digests, as the data store reads them."""
-
-    @property
-    def size(self) -> int | None:
-        """Number of payload bytes if it is known."""
-        ...
-
-    async def read_into(self, buffer: memoryview) -> int: ...
-
-
-class DataStore(Protocol):
-    """Storage of object data on the drives, implemented by `objstore.replication`."""
-
-    async def write(
-        self, data_id: DataId, part: int, source: DataSource, *, is_reduced: bool = False
-    ) -> Extent:
-        """Store the rest of the source durably. A failure leaves no data behind.
-
-        Reduced redundancy takes less space and survives only one loss. The extent's data ID may differ from `data_id`.
-        """
-        ...
-
-    def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]:
-        """Yield verified data. Raises `UnreadableData`, possibly in the middle of the stream."""
-        ...
-
-    async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
-        """Return a short verified range, or None if it must be streamed. Raises `UnreadableData`."""
-        ...
-
-    def lives(self) -> Mapping[DriveId, DriveId]:
-        """Return the ID of the current drive in each reachable slot."""
-        ...
-
-    def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """Request the repair of a committed extent if one of its drives was replaced since `before`, a result of `lives`."""
-        ...
-
-    async def discard(self, extent: Extent) -> None:
-        """Delete the shards of an extent that was never referenced."""
-        ...
-
-    async def remove(self, extent: Extent) -> Sequence[object]:
-        """Move the shards to the trash, where running downloads can still read them. Return the unreachable drives."""
         ...
 
 

@@ -25,7 +25,8 @@ from objstore.model.objects import (
     Part,
     PartsBody,
 )
-from objstore.service.ports import Buffer, DataStore
+from objstore.replication.store import DataStore
+from objstore.service.ports import Buffer
 
 __all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
 
