@@ -66,6 +66,8 @@ class Healing(Objects):
             chosen = store.admin_command(*words)
             require(chosen.code == 0, READ_BACK, f"the choice of {goal} ends with {chosen}")
             plans = [json.loads(one.stdout) for one in (predicted, chosen)]
+            for plan in plans:  # It measures the filesystem, which other tests share.
+                plan.pop("used_share", None)
             require(plans[0] == plans[1], DRY_RUN, f"the dry run and the run differ: {plans}")
             store.wait_until(self._is_balanced, "the conversion has ended")
         code = plans[1]["scheme"].split()[0] if goal != "two-nodes" else "1+2"
