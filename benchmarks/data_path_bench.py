@@ -28,9 +28,7 @@ from objstore.model.names import DataId, DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 from objstore.replication import DataStore
 from objstore.replication.scheme import Schemes
-from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 
 BLOCKS = (1 * MIB, 4 * MIB, 8 * MIB, 16 * MIB)
 SCHEMES = (Scheme(1, 2), Scheme(4, 2))

@@ -6,7 +6,9 @@ beside this file has the design and the numbered rules.
 """
 
 from objstore.consensus.core import PartitionLog
+from objstore.consensus.leading import Rejection
 from objstore.consensus.membership import (
+    NO_MEMBERSHIP,
     NO_REPLICA,
     ChangeKind,
     Membership,
@@ -16,9 +18,20 @@ from objstore.consensus.membership import (
     encode_membership,
 )
 from objstore.consensus.messages import Entry, EntryKind, Epoch, Message, ReplicaImage
-from objstore.consensus.ready import EntriesWanted, HardState, LogConfig, LogState, Ready, Role
+from objstore.consensus.ready import (
+    EntriesWanted,
+    HardState,
+    LogConfig,
+    LogState,
+    ReadState,
+    Ready,
+    Role,
+    SoftState,
+    Trace,
+)
 
 __all__ = [
+    "NO_MEMBERSHIP",
     "NO_REPLICA",
     "ChangeKind",
     "EntriesWanted",
@@ -32,10 +45,14 @@ __all__ = [
     "MembershipChange",
     "Message",
     "PartitionLog",
+    "ReadState",
     "Ready",
+    "Rejection",
     "ReplicaId",
     "ReplicaImage",
     "Role",
+    "SoftState",
+    "Trace",
     "decode_membership",
     "encode_membership",
 ]

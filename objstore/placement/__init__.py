@@ -3,8 +3,13 @@
 from objstore.placement.assign import assign
 from objstore.placement.domains import ONE_ZONE, count_domains, in_domains
 from objstore.placement.members import Member, sort_members
-from objstore.placement.ring import DATA_PARTITIONS, METADATA_PARTITIONS, Ring
-from objstore.placement.validate import validate, validate_change
+from objstore.placement.ring import (
+    DATA_PARTITIONS,
+    METADATA_PARTITIONS,
+    Ring,
+    key_hash64,
+)
+from objstore.placement.validate import Rule, Violation, validate, validate_change
 from objstore.placement.weights import exact_weights, with_weights
 
 __all__ = [
@@ -13,10 +18,13 @@ __all__ = [
     "ONE_ZONE",
     "Member",
     "Ring",
+    "Rule",
+    "Violation",
     "assign",
     "count_domains",
     "exact_weights",
     "in_domains",
+    "key_hash64",
     "sort_members",
     "validate",
     "validate_change",

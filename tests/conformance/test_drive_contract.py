@@ -12,11 +12,17 @@ from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId, linked_data_id
 from objstore.model.objects import Scheme
 from objstore.replication.remote_drive import RemoteDrive
-from objstore.storage import NewShard, ShardHeader, ShardId
-from objstore.storage.drive import DriveIdentity, NamePage
+from objstore.storage import (
+    DriveIdentity,
+    DriveSettings,
+    NewShard,
+    PosixDrive,
+    ShardHeader,
+    ShardId,
+    format_drive,
+)
+from objstore.storage.drive import NamePage
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.memory_drive import MemoryDrive
 

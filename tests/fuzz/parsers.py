@@ -119,15 +119,15 @@ from objstore.s3.signature import (
     Anonymous,
     Authenticated,
     Authenticator,
+    ChunkChain,
     Mechanism,
     Payload,
     PayloadMode,
     SignedParts,
+    SigningKey,
     SigningKeyCache,
     hoisted_headers,
 )
-from objstore.s3.signature.chunked import ChunkChain
-from objstore.s3.signature.keys import SigningKey
 from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.target import parse_headers, parse_query, parse_target

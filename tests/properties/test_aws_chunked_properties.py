@@ -12,9 +12,14 @@ from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import digest_of, encode_digest
 from objstore.model.errors import Denied, InvalidRequest
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
-from objstore.s3.signature import Authenticated, Mechanism, Payload, PayloadMode
-from objstore.s3.signature.chunked import ChunkChain
-from objstore.s3.signature.keys import SigningKey
+from objstore.s3.signature import (
+    Authenticated,
+    ChunkChain,
+    Mechanism,
+    Payload,
+    PayloadMode,
+    SigningKey,
+)
 
 KEY = bytes(range(32))
 DATE, SCOPE, SEED = b"20240530T101112Z", b"20240530/auto/s3/aws4_request", b"a" * 64

@@ -14,6 +14,7 @@ from random import Random
 import msgspec
 
 from objstore.consensus import (
+    NO_MEMBERSHIP,
     Entry,
     EntryKind,
     HardState,
@@ -22,7 +23,6 @@ from objstore.consensus import (
     Ready,
     decode_membership,
 )
-from objstore.consensus.membership import NO_MEMBERSHIP
 from objstore.model.errors import CorruptRecord, check
 from tests.kit.log_simulation.machine import KeyValueMachine
 

@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from objstore.consensus import Entry, LogConfig, Membership, Ready
-from objstore.consensus.membership import NO_MEMBERSHIP
+from objstore.consensus import NO_MEMBERSHIP, Entry, LogConfig, Membership, Ready
 from tests.kit.log_simulation.cluster import Parts
 from tests.kit.log_simulation.disk import Applied, Disk
 from tests.kit.log_simulation.replica import SimReplica

@@ -18,6 +18,7 @@ from objstore.consensus import (
     Membership,
     MembershipChange,
     PartitionLog,
+    ReadState,
     Ready,
     ReplicaId,
     ReplicaImage,
@@ -25,7 +26,6 @@ from objstore.consensus import (
 )
 from objstore.consensus.messages import Addressed, AppendRequest, Epoch, FetchReply
 from objstore.consensus.quorum import majority_size
-from objstore.consensus.ready import ReadState
 from objstore.model.errors import NotLeader, SlowDown
 from objstore.model.instant import Instant
 from tests.kit.log_simulation.clients import Attempt, Client

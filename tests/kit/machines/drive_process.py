@@ -12,9 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.peer_nodes import SetClock
 

@@ -12,8 +12,7 @@ import pytest
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
+from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.model.cors import CorsRule
 from objstore.model.errors import InvariantError, QuorumNotReached, StorageFull
 from objstore.model.instant import Instant

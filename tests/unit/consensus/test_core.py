@@ -15,11 +15,12 @@ from objstore.consensus import (
     Membership,
     MembershipChange,
     PartitionLog,
+    ReadState,
     ReplicaId,
     Role,
+    SoftState,
 )
 from objstore.consensus.messages import AppendRequest
-from objstore.consensus.ready import ReadState, SoftState
 from objstore.model.errors import InvariantError, NotLeader, SlowDown
 from objstore.model.instant import Instant
 from tests.kit.log_access import held_entries

@@ -14,6 +14,7 @@ from objstore.consensus import (
     Membership,
     MembershipChange,
     PartitionLog,
+    ReadState,
     ReplicaId,
     ReplicaImage,
     Role,
@@ -26,7 +27,6 @@ from objstore.consensus.messages import (
     StateHash,
 )
 from objstore.consensus.progress import ProgressState
-from objstore.consensus.ready import ReadState
 from objstore.model.errors import InvariantError, NotLeader, OperationAborted, SlowDown
 from objstore.model.instant import Instant
 from tests.kit.log_access import held_entries

@@ -32,8 +32,9 @@ from objstore.placement import METADATA_PARTITIONS
 from objstore.server.backends.multidrive import open_multidrive
 from objstore.server.backends.standalone import open_directories
 from objstore.server.request_path import Process
-from objstore.storage.drive import DriveIdentity, DriveUsage
-from objstore.storage.layout import IDENTITY_NAME, format_drive, replace_identity
+from objstore.storage import DriveIdentity, format_drive
+from objstore.storage.drive import DriveUsage
+from objstore.storage.layout import IDENTITY_NAME, replace_identity
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.waiting import until
 

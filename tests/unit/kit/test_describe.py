@@ -12,13 +12,14 @@ from objstore.consensus import (
     LogState,
     Membership,
     PartitionLog,
+    ReadState,
     Ready,
     ReplicaId,
     ReplicaImage,
     Role,
+    SoftState,
 )
 from objstore.consensus.messages import FetchReply, StateHash
-from objstore.consensus.ready import ReadState, SoftState
 from tests.kit.log_simulation.describe import (
     describe_entry,
     describe_log,

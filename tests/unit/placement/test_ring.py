@@ -7,9 +7,9 @@ import xxhash
 
 from objstore.model.errors import CorruptRecord, InvariantError, UnknownFormat
 from objstore.model.names import DriveId, NodeId, Zone
-from objstore.placement import Member, Ring, assign
+from objstore.placement import Member, Ring, assign, key_hash64
 from objstore.placement import ring as ring_module
-from objstore.placement.ring import key_hash64, pack_table
+from objstore.placement.ring import pack_table
 
 SAMPLE = Path(__file__).parents[2] / "samples" / "ring-v1.bin"
 KEYS = [f"photos/{number}.jpg".encode() for number in range(500)]

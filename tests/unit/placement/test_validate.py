@@ -1,9 +1,8 @@
 """The check of rings finds every broken rule, and all at once."""
 
 from objstore.model.names import DriveId, NodeId, Zone
-from objstore.placement import Member, Ring, assign, validate, validate_change
+from objstore.placement import Member, Ring, Rule, assign, validate, validate_change
 from objstore.placement.ring import pack_table
-from objstore.placement.validate import Rule
 
 
 def cluster(*nodes: str, draining: int = -1) -> tuple[Member, ...]:

@@ -13,10 +13,7 @@ from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.rpc.method import BulkMethod
-from objstore.storage import listings
-from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive, listings
 from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.machine_clock import MachineClock
 

@@ -11,9 +11,7 @@ from objstore.model.limits import KIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme
 from objstore.replication import DataStore
-from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 from tests.kit.fakes.plain_ring import PlainRing
 
 

@@ -15,8 +15,7 @@ from objstore.api.body import RequestBody
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.encryption.key_service import KeyService
-from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
+from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey

@@ -7,10 +7,15 @@ import pytest
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Scheme
-from objstore.storage import NewShard, ShardHeader, ShardId
-from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import format_drive
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import (
+    DriveIdentity,
+    DriveSettings,
+    NewShard,
+    PosixDrive,
+    ShardHeader,
+    ShardId,
+    format_drive,
+)
 from objstore.storage.system import SYSTEM
 
 

@@ -12,9 +12,9 @@ from objstore.model.errors import CorruptShard
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveIdentity
+from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
-from objstore.storage.layout import format_drive, shard_path
+from objstore.storage.layout import shard_path
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM

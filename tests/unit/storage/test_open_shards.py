@@ -11,10 +11,8 @@ import pytest
 from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage import shard_directory
-from objstore.storage.drive import DriveIdentity
+from objstore.storage import DriveIdentity, format_drive, shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
-from objstore.storage.layout import format_drive
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory

@@ -17,7 +17,7 @@ import anyio
 import pytest
 
 from objstore.model.errors import DriveUnavailable, ShardMissing, StorageFull
-from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage import DriveSettings, PosixDrive
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import System

@@ -120,7 +120,7 @@ class Scripted(System):
 def formatted(module_disk_path):
     """One formatted directory for all tests of the module."""
     from objstore.model.instant import Instant
-    from objstore.storage.drive import DriveIdentity
+    from objstore.storage import DriveIdentity
 
     directory = module_disk_path / "d"
     format_drive(directory, DriveIdentity("c", DriveId("d"), Instant(1)))

@@ -22,14 +22,14 @@ from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.signature import (
     Anonymous,
     Authenticated,
+    ChunkChain,
     Mechanism,
     Payload,
     PayloadMode,
+    SigningKey,
     chunked,
     derive_signing_key,
 )
-from objstore.s3.signature.chunked import ChunkChain
-from objstore.s3.signature.keys import SigningKey
 
 CRC32 = ChecksumAlgorithm.CRC32
 DATE = b"20130524T000000Z"

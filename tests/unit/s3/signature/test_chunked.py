@@ -6,9 +6,16 @@ import pytest
 
 from objstore.model.digests import EMPTY_SHA256
 from objstore.model.errors import SignatureDoesNotMatch
-from objstore.s3.signature import Authenticated, Mechanism, Payload, PayloadMode, derive_signing_key
-from objstore.s3.signature.chunked import ChunkChain, chunk_string_to_sign, trailer_string_to_sign
-from objstore.s3.signature.keys import SigningKey
+from objstore.s3.signature import (
+    Authenticated,
+    ChunkChain,
+    Mechanism,
+    Payload,
+    PayloadMode,
+    SigningKey,
+    derive_signing_key,
+)
+from objstore.s3.signature.chunked import chunk_string_to_sign, trailer_string_to_sign
 
 DATE, SCOPE = b"20130524T000000Z", b"20130524/us-east-1/s3/aws4_request"
 SEED = b"4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9"

@@ -8,8 +8,13 @@ from hypothesis import strategies as st
 
 from objstore.model.errors import InvariantError, SignatureDoesNotMatch
 from objstore.model.instant import Instant
-from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache, derive_signing_key
-from objstore.s3.signature.keys import SigningKey
+from objstore.s3.signature import (
+    Authenticator,
+    SignedParts,
+    SigningKey,
+    SigningKeyCache,
+    derive_signing_key,
+)
 
 NAME = {"date": "20240530", "region": "us-east-1"}
 
