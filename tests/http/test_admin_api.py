@@ -101,6 +101,7 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                 if is_own or is_filtered or path.startswith("/sts/"):
                     continue  # about himself, and what is his
                 of_bucket = {"/search", "/explain", "/bucket-access", "/access-log", "/inventories"}
+                of_bucket |= {"/deleted-keys"}
                 query = {"bucket": "box"} if path in of_bucket else {}
                 query = {"namespace": "a", "name": "b"} if path.endswith("/table") else query
                 name = path.strip("/").replace("{bucket}", "box")

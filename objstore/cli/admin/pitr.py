@@ -69,8 +69,8 @@ pitr: Final = command_group(
     "earlier state.\n\nThe bucket must have had versioning or a restore window at that "
     "time. Otherwise you need a snapshot (`snapshot restore`) or a backup (`objstore-node restore`).",
     "pitr window photos 7d  # beforehand, unless it has versioning",
-    "pitr list photos       # after a deletion: prints the command that undoes it",
-    "pitr restore photos --prefix cat.jpg --at 2030-01-31T09:30:00.249Z",
+    "pitr list photos       # afterwards: prints the undo commands",
+    "pitr restore photos --prefix a.jpg --at 2030-01-31T09:30:00Z",
 )
 
 
