@@ -50,6 +50,7 @@ from tests.console.conftest import running_browser, sign_in, watched
 from tests.kit.clients.processes import answering_processes, scatter, workers_of
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
+from tests.kit.machines.files import wipe
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
 from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
@@ -521,12 +522,6 @@ def test_every_node_shows_what_all_do_and_its_own_past(cluster):
             assert ask("metrics")["node"] == node.given["peer_address"]
 
 
-def empty(directory):
-    """Remove everything in a directory, as a person with a wrong command does."""
-    for entry in directory.iterdir():
-        shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-
-
 def shards_on(node):
     """Return how many shards a node has; those of a drive that is being formatted may vanish meanwhile."""
     return len(list(node.directories[0].glob("shards/*/*")))
@@ -607,7 +602,7 @@ def test_a_drive_that_is_back_is_used_again_without_a_restart(nodes, gateway, pa
     with first.bucket() as bucket:
         for node, (key, body) in zip(nodes, bodies.items(), strict=True):
             node.client().put_object(Bucket=bucket, Key=key, Body=body)
-        empty(second.directories[0])
+        wipe(second.directories[0])
         assert all_are_right(second)
         wait_until(
             lambda: shards_on(second) >= len(bodies) and is_back(second) and can_lose(third, nodes)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from functools import partial
 
 import boto3
@@ -13,6 +12,7 @@ from botocore.config import Config
 
 from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
+from tests.kit.machines.files import wipe
 from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
 
@@ -35,15 +35,6 @@ def client_of(server: S3Server):
     )
 
 
-def empty(directory) -> None:
-    """Remove everything in a directory, as a person with a wrong command does."""
-    for entry in directory.iterdir():
-        if entry.is_dir():
-            shutil.rmtree(entry)
-        else:
-            entry.unlink()
-
-
 @pytest.mark.parametrize(("count", "while_running"), [(2, True), (3, False)])
 def test_every_object_still_reads_right(tmp_path, pattern, count, while_running):
     """Wipe one directory, running or stopped: small, large and multipart objects and ranges read right, and writes go on."""
@@ -57,7 +48,7 @@ def test_every_object_still_reads_right(tmp_path, pattern, count, while_running)
             client.put_object(Bucket="loss", Key=key, Body=body)
         if not while_running:
             server.stop()
-        empty(directories[-1])
+        wipe(directories[-1])
         if not while_running:
             server.start()
             client = client_of(server)
@@ -136,7 +127,7 @@ def test_reduced_objects_survive_each_directory_in_turn(
         read_all()
         bodies["meanwhile"] = bodies[f"k{20 * MIB}"][1:]
         client.put_object(Bucket="loss", Key="meanwhile", Body=bodies["meanwhile"], **named)
-        empty(lost)
+        wipe(lost)
         lost.rename(first)
         wait_until(partial(is_renewed, server, first), server.log_path.read_text)
         wait_until(lambda: check_store(directories).is_whole, server.log_path.read_text)

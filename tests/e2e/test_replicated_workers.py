@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import threading
 import uuid
@@ -15,6 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.kit.clients.processes import scatter, workers_of
+from tests.kit.machines.files import wipe
 from tests.kit.machines.warm_server import QUICK, WarmServer
 from tests.kit.waiting import wait_until
 
@@ -54,15 +54,6 @@ def value_of(server, name):
     """Return a gauge of the node."""
     lines = server.get("/_/metrics")[1].decode().splitlines()
     return sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(name))
-
-
-def wipe(directory):
-    """Remove everything in a directory while it is served."""
-    for entry in directory.iterdir():
-        if entry.is_dir():
-            shutil.rmtree(entry, ignore_errors=True)
-        else:
-            entry.unlink(missing_ok=True)
 
 
 class Register(threading.Thread):

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["read_if_present", "stat_present"]
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.storage.layout import IDENTITY_NAME
+
+__all__ = ["read_if_present", "remove", "stat_present", "wipe"]
 
 
 def read_if_present(path: Path) -> bytes | None:
@@ -25,3 +29,22 @@ def stat_present(paths: Iterable[Path]) -> dict[Path, os.stat_result]:
         with suppress(FileNotFoundError):
             found[path] = path.stat()
     return found
+
+
+def remove(path: Path) -> None:
+    """Remove a file or a tree, if it exists."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path, ignore_errors=True)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def wipe(directory: Path) -> None:
+    """Empty a data directory, as an operator's mistaken command does, while its server may be running.
+
+    The identity goes first and the catalog last, because the server leaves a catalog without an identity alone. In another order,
+    the server could initialize the drive again while the test is descheduled, and the test would then remove the new identity.
+    """
+    order = {IDENTITY_NAME: 0, CATALOG_FILE_NAME: 2}
+    for path in sorted(directory.iterdir(), key=lambda path: order.get(path.name, 1)):
+        remove(path)

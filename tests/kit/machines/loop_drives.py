@@ -23,6 +23,8 @@ from tempfile import TemporaryDirectory, mkstemp
 from types import TracebackType
 from typing import Final, Self
 
+from tests.kit.machines.files import wipe
+
 __all__ = ["LoopDrives", "why_not"]
 
 _SIZE_MIB: Final = 192
@@ -149,11 +151,7 @@ class LoopDrives:
 
     def wipe(self, number: int) -> None:
         """Remove everything in the directory, as a person with a wrong command does."""
-        for entry in list(self.directories[number].iterdir()):
-            if entry.is_dir():
-                shutil.rmtree(entry, ignore_errors=True)
-            else:
-                entry.unlink(missing_ok=True)
+        wipe(self.directories[number])
 
     def _image(self, number: int) -> Path:
         return self._base / f"d{number}.img"

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.kit.machines.files import remove, wipe
 from tests.kit.machines.loop_drives import LoopDrives
 
 __all__ = ["Filesystems", "Folders", "filesystems", "folders"]
@@ -68,8 +69,7 @@ class Folders:
 
     def wipe(self, number: int) -> None:
         """Remove everything in a directory, as a person with a wrong command does."""
-        for path in self.paths[number].iterdir():
-            remove(path)
+        wipe(self.paths[number])
 
     def replace(self, number: int) -> None:
         """Use another directory instead: an empty one in the same place would be taken for a missing mount."""
@@ -192,14 +192,6 @@ class Filesystems(Folders):
         if function(*arguments):  # type: ignore[operator]  # of the C library
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number), *arguments[:2])
-
-
-def remove(path: Path) -> None:
-    """Remove whatever is there."""
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path, ignore_errors=True)
-    else:
-        path.unlink(missing_ok=True)
 
 
 @contextmanager
