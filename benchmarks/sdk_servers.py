@@ -18,13 +18,13 @@ from typing import NamedTuple
 from benchmarks.e2e_bench import memory, session_pids
 from benchmarks.sdk_load import ACCESS_KEY, BUCKET, SECRET_KEY, Client, Request
 from objstore.cli.bench.bucket import Store
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.local_server import free_port
 from objstore.cli.bench.signer import Credentials
 from objstore.cli.bench.target import Target
 from objstore.clock import SystemClock
 from objstore.config.settings import Secret
 from objstore.model.limits import MIB
+from objstore.model.startup import StartupError
 from objstore.testing.endpoint import TlsFiles
 
 START_TIMEOUT_S = 60.0
@@ -209,7 +209,7 @@ def create_bucket(target: Target, process: subprocess.Popen) -> bool:
     """Retry until the server is ready. Return False if it exits or takes too long."""
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while process.poll() is None and time.monotonic() < deadline_s:
-        with contextlib.suppress(BenchError):
+        with contextlib.suppress(StartupError):
             asyncio.run(Store(target, SystemClock()).make_place(BUCKET, ""))
             return True
         time.sleep(0.2)

@@ -15,11 +15,11 @@ from xml.sax.saxutils import escape, unescape
 import msgspec
 
 from objstore.cli.bench.connection import open_connection
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.request import Answer, Request
 from objstore.cli.bench.signer import Signer
 from objstore.cli.bench.target import Target
 from objstore.model.instant import Clock
+from objstore.model.startup import StartupError
 from objstore.s3.signature.canonical import canonical_query, encode_component, hash_of_text
 
 __all__ = ["Place", "Store"]
@@ -58,7 +58,7 @@ class Store:
         self._signer = Signer(target.credentials, target.host_header, clock)
 
     async def ask(self, request: Request) -> Answer:
-        """Send one request on a new connection. Raises `BenchError` if there is no response."""
+        """Send one request on a new connection. Raises `StartupError` if there is no response."""
         loop = asyncio.get_running_loop()
         arrived: asyncio.Future[Answer] = loop.create_future()
 
@@ -81,7 +81,7 @@ class Store:
             raise self._unreachable(error) from error
 
     async def make_place(self, bucket: str | None, run_id: str) -> Place:
-        """Create the bucket unless it exists. Raises `BenchError`."""
+        """Create the bucket unless it exists. Raises `StartupError`."""
         name = bucket or f"objstore-bench-{run_id}"
         prefix = f"objstore-bench/{run_id}/"
         path = f"/{name}".encode()
@@ -104,7 +104,7 @@ class Store:
         return Place(name, prefix, is_made=True)
 
     async def remove_place(self, place: Place) -> None:
-        """Delete every object and upload of the run, and the bucket if the run made it. Raises `BenchError`."""
+        """Delete every object and upload of the run, and the bucket if the run made it. Raises `StartupError`."""
         bucket = f"/{place.bucket}".encode()
         await self._end_uploads(bucket, place.prefix)
         await self.clear(place)
@@ -114,7 +114,7 @@ class Store:
                 raise refused(removed, f"delete bucket {place.bucket}")
 
     async def clear(self, place: Place, group: str = "") -> None:
-        """Delete the objects of a group, or all. Raises `BenchError`."""
+        """Delete the objects of a group, or all. Raises `StartupError`."""
         bucket = f"/{place.bucket}".encode()
         while keys := await self._keys(bucket, place.prefix + group):
             await self._delete(bucket, keys)
@@ -151,31 +151,33 @@ class Store:
                 Request(b"DELETE", path, b"uploadId=" + encode_component(upload.encode()))
             )
 
-    def _unreachable(self, error: OSError) -> BenchError:
+    def _unreachable(self, error: OSError) -> StartupError:
         if isinstance(error, ssl.SSLCertVerificationError):
-            return BenchError(
+            return StartupError(
                 f"the TLS certificate of {self._target.url} is not trusted: {error.verify_message}",
                 next_step="pass its CA certificate with --ca-file FILE",
             )
         if isinstance(error, ssl.SSLError):
-            return BenchError(
+            return StartupError(
                 f"the TLS handshake with {self._target.url} failed: {error.reason or error}",
                 next_step="if the endpoint does not use TLS, use http://",
             )
-        return BenchError(
+        return StartupError(
             f"{self._target.url} does not respond: {str(error) or type(error).__name__}",
             next_step="start the server or correct --url; omit --url to benchmark a temporary server",
         )
 
 
-def refused(answer: Answer, doing: str) -> BenchError:
-    """Convert an error response to a `BenchError`, with a next step if one is known."""
+def refused(answer: Answer, doing: str) -> StartupError:
+    """Convert an error response to a `StartupError`, with a next step if one is known."""
     code = answer.element(b"Code") or f"status {answer.status}"
     message = answer.element(b"Message")
     hint = _HINTS.get(code, "")
     if answer.status in {400, 0} and not answer.body:
         hint = "check that the endpoint is an S3 server, and whether it requires https://"
-    return BenchError(f"cannot {doing}: {code}{f' ({message})' if message else ''}", next_step=hint)
+    return StartupError(
+        f"cannot {doing}: {code}{f' ({message})' if message else ''}", next_step=hint
+    )
 
 
 def elements(body: bytes, name: str) -> list[str]:

@@ -12,7 +12,9 @@ import click
 
 from objstore.cli.bench.units import parse_list
 from objstore.cli.options import Parsed, duration, hidden_flag
+from objstore.cli.output import show_progress
 from objstore.config.quantities import parse_size
+from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
     from objstore.cli.bench.results import Figures
@@ -203,12 +205,11 @@ _OPTIONS: Final = (
 
 
 def _bench(**options: Any) -> int:
-    from objstore.cli.bench.errors import BenchError  # noqa: PLC0415
-
     try:
         return _run(options)
-    except BenchError as error:
-        click.echo(f"objstore-node bench: {error}", err=True)
+    except StartupError as error:
+        step = error.next_step and f"\nNext step: {error.next_step}"
+        click.echo(f"objstore-node bench: {error.causes[0]}{step}", err=True)
         return 2
 
 
@@ -236,13 +237,13 @@ def _measure(options: dict[str, Any], data: Path | None) -> int:
     plan = _plan(options)
     out = sys.stderr if _is_standard_output(options["json_file"]) else sys.stdout
     recorder = Recorder(options["json_file"], plan, data=data)
-    screen = Terminal(sys.stderr, recorder)
+    screen = Terminal(recorder)
     click.echo(heading(plan, data=data), file=out)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(run_plan(plan, screen))
     finally:
-        screen.clear()
+        show_progress()
         _show(recorder.rows, out)
     if plan.keeps:
         kept = data or f"{plan.bucket or 'the bucket'}, prefix objstore-bench/{plan.run_id}/"
@@ -285,14 +286,13 @@ def _plan(options: dict[str, Any]) -> Plan:
 
 
 def _target(options: dict[str, Any]) -> Any:
-    from objstore.cli.bench.errors import BenchError  # noqa: PLC0415
     from objstore.cli.bench.signer import Credentials  # noqa: PLC0415
     from objstore.cli.bench.target import Target, parse_endpoint  # noqa: PLC0415
     from objstore.config.settings import Secret  # noqa: PLC0415
 
     access_key, secret_key = options["access_key"], options["secret_key"]
     if not access_key or not secret_key:
-        raise BenchError(
+        raise StartupError(
             f"{options['endpoint']} requires credentials, but none were given",
             next_step="set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --access-key and --secret-key",
         )

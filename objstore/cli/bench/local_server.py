@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.healthcheck import ask_readiness
+from objstore.model.startup import StartupError
 
 __all__ = ["LocalServer", "free_port", "own_server", "serving"]
 
@@ -45,12 +45,12 @@ def own_server(
 ) -> Iterator[LocalServer]:
     """Run a server in a new subdirectory of `directory`, and delete that afterwards unless `keep` is set.
 
-    The server uses the default settings plus `arguments`, and ignores settings in the environment. Raises `BenchError`.
+    The server uses the default settings plus `arguments`, and ignores settings in the environment. Raises `StartupError`.
     """
     try:
         data = Path(tempfile.mkdtemp(prefix="objstore-bench-", dir=directory))
     except OSError as error:
-        raise BenchError(
+        raise StartupError(
             f"cannot create a directory in {directory}: {error.strerror}",
             next_step="pass a writable directory with --data",
         ) from error
@@ -64,7 +64,7 @@ def own_server(
 
 @contextlib.contextmanager
 def serving(data: Path, arguments: tuple[str, ...] = ()) -> Iterator[LocalServer]:
-    """Run a server on `data`, which is not deleted and can be used again. Raises `BenchError`."""
+    """Run a server on `data`, which is not deleted and can be used again. Raises `StartupError`."""
     port = free_port()
     access_key, secret_key = "objstore-bench", secrets.token_hex(16)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("OBJSTORE_")}
@@ -96,11 +96,13 @@ def _wait_ready(process: subprocess.Popen[bytes], endpoint: str, log_path: Path)
     while time.monotonic() < deadline_s:
         if process.poll() is not None:
             tail = log_path.read_text(errors="replace")[-_TAIL_CHARS:]
-            raise BenchError(f"the temporary server exited with code {process.returncode}:\n{tail}")
+            raise StartupError(
+                f"the temporary server exited with code {process.returncode}:\n{tail}"
+            )
         if ask_readiness(endpoint, timeout_s=1.0)[0]:
             return
         time.sleep(_POLL_S)
-    raise BenchError(f"the temporary server was not ready after {_READY_DEADLINE_S:.0f} s")
+    raise StartupError(f"the temporary server was not ready after {_READY_DEADLINE_S:.0f} s")
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:

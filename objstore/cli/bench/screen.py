@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import IO, Any, Final, TextIO
+from typing import IO, Any
 
 from objstore import __version__
 from objstore.cli.bench.load import Progress
@@ -12,12 +12,11 @@ from objstore.cli.bench.machine import commit, file_system, machine
 from objstore.cli.bench.report import progress_line
 from objstore.cli.bench.results import Figures
 from objstore.cli.bench.session import Plan, Screen, measurements
+from objstore.cli.output import show_progress
 from objstore.clock import SystemClock
 from objstore.model.plural import counted
 
 __all__ = ["Recorder", "Terminal", "heading"]
-
-_CLEAR_LINE: Final = "\r\x1b[2K"
 
 
 class Recorder:
@@ -45,32 +44,24 @@ class Recorder:
 class Terminal(Screen):
     """Shows one updating line on a terminal; prints nothing to other streams."""
 
-    def __init__(self, stream: TextIO, recorder: Recorder) -> None:
-        self._stream = stream
+    def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
-        self._is_terminal = stream.isatty()
 
     def progress(self, title: str, duration_s: float) -> Progress | None:
         """Return the callback that draws a measurement's progress line."""
-        if not self._is_terminal:
+        if not show_progress():
             return None
 
         def draw(elapsed_s: float, done: int, errors: int) -> None:
             line = progress_line(
                 title, elapsed_s=elapsed_s, duration_s=duration_s, done=done or None, errors=errors
             )
-            self._stream.write(_CLEAR_LINE + line)
-            self._stream.flush()
+            show_progress(line)
 
         return draw
 
     def finished(self, figures: Figures) -> None:
         self._recorder.add(figures)
-
-    def clear(self) -> None:
-        if self._is_terminal:
-            self._stream.write(_CLEAR_LINE)
-            self._stream.flush()
 
 
 def heading(plan: Plan, *, data: Path | None = None) -> str:

@@ -17,7 +17,6 @@ import msgspec
 
 from objstore.cli.bench.bucket import Place, Store
 from objstore.cli.bench.cases import CASES, Case
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.load import Limits, LoadResult, Progress
 from objstore.cli.bench.results import Figures, figures_of
 from objstore.cli.bench.target import Target
@@ -25,6 +24,7 @@ from objstore.cli.bench.units import render_size
 from objstore.cli.bench.worker import Share, run_share, run_shares, split, worker_pool
 from objstore.clock import SystemClock
 from objstore.model.limits import GIB, KIB, MIB
+from objstore.model.startup import StartupError
 
 __all__ = ["Measurement", "Plan", "Screen", "measurements", "run_plan"]
 
@@ -100,7 +100,7 @@ def measurements(plan: Plan) -> Iterator[Measurement]:
 
 
 async def run_plan(plan: Plan, screen: Screen) -> list[Figures]:
-    """Measure everything; return the figures in order. Raises `BenchError`."""
+    """Measure everything; return the figures in order. Raises `StartupError`."""
     store = Store(plan.target, SystemClock())
     figures = []
     with worker_pool(plan.processes) if plan.processes > 1 else contextlib.nullcontext() as workers:
@@ -126,9 +126,9 @@ async def _place(store: Store, plan: Plan) -> AsyncIterator[Place]:
 async def _tidy(store: Store, place: Place) -> None:
     try:
         await store.remove_place(place)
-    except BenchError as refusal:
-        raise BenchError(
-            f"{refusal.cause}\nNot deleted: the objects with prefix {place.prefix} in bucket {place.bucket}",
+    except StartupError as refusal:
+        raise StartupError(
+            f"{refusal.causes[0]}\nNot deleted: the objects with prefix {place.prefix} in bucket {place.bucket}",
             next_step=refusal.next_step,
         ) from refusal
 
@@ -236,7 +236,7 @@ class _Session:
         done = len(result.latencies_s)
         if result.errors or done < (objects_count or 1):
             kind = next(iter(result.errors), "timed out")
-            raise BenchError(f"cannot prepare objects to read: {kind}")
+            raise StartupError(f"cannot prepare objects to read: {kind}")
         return done
 
 

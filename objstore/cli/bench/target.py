@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.signer import Credentials
+from objstore.model.startup import StartupError
 from objstore.outbound.tls import client_context
 
 __all__ = ["Target", "parse_endpoint"]
@@ -40,27 +40,27 @@ class Target(msgspec.Struct, frozen=True):
         return (name if self.port == usual else f"{name}:{self.port}").encode()
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """Return the TLS context, or None for HTTP. Raises `BenchError`."""
+        """Return the TLS context, or None for HTTP. Raises `StartupError`."""
         if not self.is_tls:
             return None
         try:
             return client_context(ca_file=self.ca_file)
         except (OSError, ssl.SSLError) as error:
-            raise BenchError(
+            raise StartupError(
                 f"cannot use the certificates in {self.ca_file}: {error}",
                 next_step="--ca-file must be a PEM file with the CA certificate",
             ) from error
 
 
 def parse_endpoint(url: str) -> tuple[str, int, bool]:
-    """Return the host, the port and whether TLS is used. Raises `BenchError` for an invalid endpoint."""
+    """Return the host, the port and whether TLS is used. Raises `StartupError` for an invalid endpoint."""
     try:
         parts = urlsplit(url)
         port = parts.port
     except ValueError as error:
-        raise BenchError(f"{url!r} is not a valid endpoint: {error}") from error
+        raise StartupError(f"{url!r} is not a valid endpoint: {error}") from error
     if parts.scheme not in _PORTS or not parts.hostname or parts.path.strip("/") or parts.query:
-        raise BenchError(
+        raise StartupError(
             f"{url!r} is not a valid endpoint",
             next_step="pass only the scheme, host and port, such as --url "
             "http://127.0.0.1:9000; use --bucket for the bucket",

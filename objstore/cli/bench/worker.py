@@ -15,12 +15,12 @@ import msgspec
 
 from objstore.cli.bench.bodies import Bodies
 from objstore.cli.bench.cases import CASES, PART_BYTES
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.load import Limits, LoadResult, Progress, run_load
 from objstore.cli.bench.request import Script
 from objstore.cli.bench.target import Target
 from objstore.cli.bench.workload import Workload
 from objstore.clock import SystemClock
+from objstore.model.startup import StartupError
 from objstore.server.process.event_loop import new_event_loop
 
 __all__ = ["Share", "run_share", "run_shares", "split", "worker_pool"]
@@ -93,14 +93,14 @@ async def run_share(share: Share, progress: Progress | None = None) -> LoadResul
 async def run_shares(
     shares: list[Share], workers: Pool, *, start_at_s: float, progress: Progress | None = None
 ) -> LoadResult:
-    """Run shares in worker processes at the same time and add up what they measured. Raises `BenchError`."""
+    """Run shares in worker processes at the same time and add up what they measured. Raises `StartupError`."""
     pending = workers.map_async(_run_in_worker, shares, 1)
     give_up_s = start_at_s + shares[0].limits.duration_s + _GRACE_S
     while not pending.ready():
         await asyncio.sleep(_POLL_S)
         now_s = perf_counter()
         if now_s > give_up_s:
-            raise BenchError("a load generator process does not respond")
+            raise StartupError("a load generator process does not respond")
         if progress is not None:
             progress(max(0.0, now_s - start_at_s), 0, 0)
     results = pending.get()

@@ -12,7 +12,6 @@ from objstore.cli.bench.bodies import Bodies
 from objstore.cli.bench.bucket import Store
 from objstore.cli.bench.cases import CASES, Workload
 from objstore.cli.bench.connection import Connection
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.load import Limits, LoadResult, run_load
 from objstore.cli.bench.request import Request
 from objstore.cli.bench.signer import Credentials
@@ -20,6 +19,7 @@ from objstore.cli.bench.target import Target
 from objstore.cli.bench.worker import Share, run_share, split
 from objstore.clock import SystemClock
 from objstore.config.settings import Secret
+from objstore.model.startup import StartupError
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 KEYS = Credentials("key", Secret("secret"), "us-east-1")
@@ -184,7 +184,7 @@ def test_nobody_there_is_told_with_a_next_step(nobody) -> None:
     async def scenario() -> None:
         await Store(nobody, SystemClock()).make_place(None, "id")
 
-    with pytest.raises(BenchError, match="does not respond") as refusal:
+    with pytest.raises(StartupError, match="does not respond") as refusal:
         asyncio.run(scenario())
     assert "--url" in refusal.value.next_step
 

@@ -12,7 +12,6 @@ import pytest
 from objstore.cli.bench import command
 from objstore.cli.bench import local_server as own_server
 from objstore.cli.bench.cases import CASES
-from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.load import LoadResult
 from objstore.cli.bench.machine import cpu_model, file_system
 from objstore.cli.bench.results import figures_of
@@ -22,6 +21,7 @@ from objstore.cli.bench.signer import Credentials
 from objstore.cli.bench.target import Target, parse_endpoint
 from objstore.config.settings import Secret
 from objstore.model.limits import GIB, KIB, MIB
+from objstore.model.startup import StartupError
 
 TARGET = Target("::1", 9000, False, Credentials("key", Secret("secret"), "us-east-1"))
 
@@ -78,7 +78,7 @@ def test_endpoints(url, found) -> None:
 )
 def test_what_is_no_endpoint_is_refused(url) -> None:
     """Above all a bucket in the path, which some tools want there."""
-    with pytest.raises(BenchError, match="not a valid endpoint"):
+    with pytest.raises(StartupError, match="not a valid endpoint"):
         parse_endpoint(url)
 
 
@@ -93,7 +93,7 @@ def test_a_file_that_holds_no_certificate_is_refused(tmp_path) -> None:
     """With the option's name, before anything is sent."""
     file = tmp_path / "ca.pem"
     file.write_text("not a certificate")
-    with pytest.raises(BenchError, match=r"ca\.pem"):
+    with pytest.raises(StartupError, match=r"ca\.pem"):
         Target("h", 443, True, TARGET.credentials, file).tls_context()
 
 
@@ -106,7 +106,7 @@ def test_figures_are_written_as_they_come() -> None:
     """An interrupted run keeps what it has measured."""
     file = io.StringIO()
     recorder = Recorder(file, plan("put"), data=Path("/"))
-    screen = Terminal(io.StringIO(), recorder)
+    screen = Terminal(recorder)
     assert screen.progress("x", 5) is None  # no terminal: no moving line
     result = LoadResult(array("d", [0.5]), elapsed_s=1.0)
     row = figures_of(result, case="put", size_bytes=KIB, concurrency=1, processes=1)
@@ -146,7 +146,7 @@ def test_a_machine_without_a_name_has_one(tmp_path) -> None:
 def test_own_server_that_does_not_start_tells_why(tmp_path) -> None:
     """Its log goes with its directory; what it said must not."""
     with (
-        pytest.raises(BenchError, match="no-such-option"),
+        pytest.raises(StartupError, match="no-such-option"),
         own_server.own_server(tmp_path, arguments=("--no-such-option",)),
     ):
         pytest.fail("it cannot have started")
