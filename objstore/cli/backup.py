@@ -16,7 +16,7 @@ import click
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, json_option
-from objstore.cli.output import json_result, show_progress
+from objstore.cli.output import json_result, show_progress, with_store
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
@@ -291,7 +291,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         if made.manifest.is_cluster:
             click.echo(_NEW_CLUSTER)
             if len(dirs) > 1:
-                click.echo(_ONE_COPY)
+                click.echo(with_store(_ONE_COPY))
         _describe_moment(made.manifest)
         click.echo(paused_note(dirs))
         _describe_keys(dirs)
@@ -340,5 +340,5 @@ def _report(what: str, names: Sequence[str], next_step: str = "") -> int:
     for name in names:
         click.echo(f"  {printable(name)}", err=True)
     if next_step:
-        click.echo(f"Next step: {next_step}", err=True)
+        click.echo(f"Next step: {with_store(next_step)}", err=True)
     return 1

@@ -12,6 +12,7 @@ from typing import Final
 
 import click
 
+from objstore.cli.output import with_store
 from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
 
 __all__ = [
@@ -29,9 +30,9 @@ def print_startup_error(error: StartupError, what: str) -> int:
     """Print the causes and the next step. Return the exit code."""
     click.echo(what, err=True)
     for cause in error.causes:
-        click.echo(f"  - {cause}", err=True)
+        click.echo(f"  - {with_store(cause)}", err=True)
     if error.next_step:
-        step = error.next_step.replace("`objstore-node ", f"`{_as_typed()} ")
+        step = with_store(error.next_step).replace("`objstore-node ", f"`{_as_typed()} ")
         click.echo(f"Next step: {step}", err=True)
         if " --" in step and _is_made():
             click.echo(

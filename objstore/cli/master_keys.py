@@ -12,7 +12,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.options import command_group, hidden_alias
-from objstore.cli.output import echo, echo_response
+from objstore.cli.output import echo, echo_response, with_store
 from objstore.model.plural import counted
 
 __all__ = ["master_key", "master_keys"]
@@ -116,7 +116,7 @@ async def status(client: api.Client, *, waits: bool, is_json: bool) -> int:
     if waits and state.rewrap.is_running:
         client.require_server("rewrap job", "master-key rewrap")
         state = await _wait(client, state)
-    problems = [f"Problem: {text}" for text in dict.fromkeys(_problems(state)) if text]
+    problems = [f"Problem: {with_store(text)}" for text in dict.fromkeys(_problems(state)) if text]
     echo_response(state, [*_status_lines(state), *problems], is_json=is_json)
     return int(bool(problems))
 
@@ -140,7 +140,7 @@ async def _follow_rewrap(client: api.Client, *, is_json: bool) -> int:
         echo(f"The rewrap job has ended: {count} rewrapped.", err=is_json)
         return 0
     for text in filter(None, dict.fromkeys(_problems(state))):
-        echo(f"Problem: {text}", err=True)
+        echo(f"Problem: {with_store(text)}", err=True)
     if run.is_running:
         echo("The rewrap job continues when the server starts.", err=True)
     return 1

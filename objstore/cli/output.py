@@ -1,9 +1,11 @@
-"""Terminal output of text that clients chose, such as object keys and names."""
+"""Terminal output: responses, progress and suggested commands. Text that clients chose, such as keys, is escaped."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import shutil
 import stat
 import sys
@@ -25,6 +27,8 @@ __all__ = [
     "restrict_output_file",
     "show_progress",
     "space_line",
+    "store_options",
+    "with_store",
 ]
 
 
@@ -64,6 +68,32 @@ def json_result(*, is_json: bool) -> Iterator[dict[str, object]]:
     with redirect_stdout(sys.stderr if is_json else sys.stdout):
         yield document
     echo_response(document, [], is_json=is_json)
+
+
+def store_options(command: str) -> str:
+    """Return the options with which the user named the store, as far as `command`, such as "scrub list", accepts them."""
+    context = click.get_current_context(silent=True)
+    if context is None or "--help" in command:
+        return ""
+    found = context.find_root().command
+    for word in command.split():
+        if isinstance(found, click.Group):
+            found = found.get_command(context, word) or found
+    given = {"data": context.params.get("dirs"), **context.params}  # as in `backup DIR`
+    names = {"url", "config", "profile", "data", "peer_address", "cluster_secret_file"}
+    text = ""
+    for option in found.params:
+        if option.name in names and (value := given.get(option.name)):
+            for one in value if option.multiple else [value]:
+                text += f" {option.opts[0]} {shlex.quote(str(one))}"
+    return text
+
+
+def with_store(text: str) -> str:
+    """Add `store_options` to each `objstore-node ...` in backticks. Not for listings, where a key could contain one."""
+    return re.sub(
+        r"(?<=`objstore-node )[^`]+(?=`)", lambda one: one[0] + store_options(one[0]), text
+    )
 
 
 def show_progress(line: str = "") -> bool:

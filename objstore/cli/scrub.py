@@ -14,7 +14,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group
-from objstore.cli.output import echo, echo_response, format_size
+from objstore.cli.output import echo, echo_response, format_size, with_store
 from objstore.model.plural import counted
 
 __all__ = ["scrub"]
@@ -115,7 +115,7 @@ async def list_unrecoverable(client: api.Client, *, is_json: bool) -> int:
         is_searching |= page.is_searching
     objects.sort(key=lambda pair: (pair[0].bucket, pair[0].key, pair[0].version_id))
     lines = [f"{_name(one)}{_keepers(one)}: {one.cause}" for one, _ in objects]
-    lines += dict.fromkeys(_remedy(one) for one, _ in objects)
+    lines += dict.fromkeys(with_store(_remedy(one)) for one, _ in objects)
     if is_searching:
         echo(_SEARCHING, err=True)
     elif not objects:
@@ -218,7 +218,7 @@ def _pass_lines(title: str, one: api.ScrubPass) -> Iterator[str]:
 
 def _status_lines(found: api.ScrubStatus) -> Iterator[str]:
     hint = "; `objstore-node scrub resume` continues it" if found.state == "paused" else ""
-    yield f"The scrub is {found.state}{hint}."
+    yield with_store(f"The scrub is {found.state}{hint}.")
     for title, one in (("Current pass", found.current), ("Last pass", found.last)):
         if one is not None:
             yield from _pass_lines(title, one)
@@ -229,4 +229,4 @@ def _status_lines(found: api.ScrubStatus) -> Iterator[str]:
         yield "No passes are scheduled, because scrub_interval_s is 0."
     if found.unrecoverable:
         count = counted(found.unrecoverable, "damaged object")
-        yield f"UNRECOVERABLE: {count}; `objstore-node scrub list` shows which."
+        yield with_store(f"UNRECOVERABLE: {count}; `objstore-node scrub list` shows which.")

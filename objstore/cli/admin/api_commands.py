@@ -15,7 +15,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, format_size, space_line
+from objstore.cli.output import echo, echo_response, format_size, space_line, with_store
 from objstore.model.plural import counted
 
 __all__ = ["explain", "locate", "search", "share", "status"]
@@ -100,10 +100,10 @@ async def status(client: api.Client, *, is_json: bool) -> int:
         *(one.lines() for one in (policies.policy_warnings if policies else ())),
         tolerance.lines() if tolerance else (),
     )
-    more = (api.raw(policies) if policies else {"policy_warnings": []}) | {
-        "fault_tolerance": tolerance
-    }
-    echo_response(api.raw(cluster) | api.raw(activity) | space | more, lines, is_json=is_json)
+    document = api.raw(cluster) | api.raw(activity) | space
+    document |= api.raw(policies) if policies else {"policy_warnings": []}
+    document["fault_tolerance"] = tolerance
+    echo_response(document, map(with_store, lines), is_json=is_json)
     if client.has_store_open:
         echo("No server is running. This is the state of the stopped store.", err=True)
     return int(bool(cluster.problems))

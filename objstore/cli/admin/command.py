@@ -12,7 +12,7 @@ import click
 
 from objstore.cli.errors import RequestError, print_startup_error
 from objstore.cli.options import PATH, config_option, json_option, with_examples
-from objstore.cli.output import echo
+from objstore.cli.output import echo, with_store
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def _run(
             try:
                 return await work(client) or 0
             except RequestError as error:
-                echo(f"{error.code}: {error}", err=True)
+                echo(with_store(f"{error.code}: {error}"), err=True)
                 if error.code == "AccessDenied":
                     echo(f"The request was sent as {client.identity}.", err=True)
                 return 1

@@ -17,10 +17,11 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, command_group, duration, option_group
-from objstore.cli.output import echo_response, echo_row, format_size, show_progress
+from objstore.cli.output import echo_response, echo_row, show_progress, store_options, with_store
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
+from objstore.model.sizes import format_size
 
 __all__ = ["change_lines", "pitr", "restore_options", "run_restore"]
 
@@ -277,7 +278,9 @@ def _notes(run: api.Restore) -> Iterator[str]:
     if run.error:
         yield run.error
     codes = {failure.code for failure in run.failures}
-    yield from (hint.format(bucket=run.bucket) for code, hint in _HINTS.items() if code in codes)
+    hints = (hint.format(bucket=run.bucket) for code, hint in _HINTS.items() if code in codes)
+    yield from map(with_store, hints)
+    prefix, store = _option("prefix", run.prefix), store_options("pitr restore")
     if run.customer_encrypted:
         yield f"SSE-C: {counted(run.customer_encrypted, 'object')} can be read only with the earlier key."
     if not run.exact:
@@ -286,13 +289,13 @@ def _notes(run: api.Restore) -> Iterator[str]:
         yield "This dry run changed nothing."
     elif undo := run.undo_snapshot:
         yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
-        yield f"  objstore-node snapshot restore {run.bucket} {undo}{_option('prefix', run.prefix)}"
+        yield f"  objstore-node snapshot restore {run.bucket} {undo}{prefix}{store}"
     elif (run.restored or run.deleted) and not run.snapshot:
         scope = " the same prefix" if run.prefix else ""
         flag = "" if run.exact else " --allow-incomplete"
         option = flag and f" with{flag}"
         yield f"To undo it, restore{scope} to {run.started}{option}"
-        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{_option('prefix', run.prefix)}{flag}"
+        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{prefix}{flag}{store}"
         if run.allow_data_loss and not run.exact:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
 

@@ -16,8 +16,9 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group
-from objstore.cli.output import echo, echo_response, echo_row, format_size, show_progress
+from objstore.cli.output import echo, echo_response, echo_row, show_progress, with_store
 from objstore.model.plural import counted
+from objstore.model.sizes import format_size
 
 __all__ = ["replication"]
 
@@ -80,9 +81,9 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
     elif one.is_scanning:
         yield f"  Scanning: {counted(one.scanned, 'version')} so far"
     if one.error:
-        yield f"  Error: {one.error}"
+        yield f"  Error: {with_store(one.error)}"
     if one.catalog == "waiting":
-        yield f"  The Iceberg catalog is missing or stale: {one.catalog_error or 'it follows its files'}"
+        yield f"  The Iceberg catalog is missing or stale: {with_store(one.catalog_error or 'it follows its files')}"
     if one.lost_deletes:
         yield f"  Up to {counted(one.lost_deletes, 'version deletion')} will not be sent. `replication verify` lists them."
     for failure in one.failures:
@@ -100,7 +101,7 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
 async def resync(client: api.Client, bucket: str, destination: str, *, is_json: bool) -> None:
     await client.api("POST", f"{_path(bucket)}/resync", {"destination": destination})
     line = f"Requested a resync. `objstore-node replication status {bucket}` shows its progress."
-    echo_response({"ok": True}, [line], is_json=is_json)
+    echo_response({"ok": True}, [with_store(line)], is_json=is_json)
 
 
 @admin_command(
@@ -203,7 +204,10 @@ class _Run:
         self._print("summary", {**counts, "differences": self._kinds, "error": self.error}, line)
         for group, remedy in _REMEDIES.items():
             if seen := [kind for kind in group if kind in self._kinds]:
-                echo(f"For {', '.join(seen)}: {remedy.format(bucket=self._bucket)}", err=True)
+                echo(
+                    f"For {', '.join(seen)}: {with_store(remedy.format(bucket=self._bucket))}",
+                    err=True,
+                )
         if not (counts["verified"] or self._kinds or self.error):
             echo(f"{name}: there was nothing to compare. Check --prefix and the rules.", err=True)
         if self.error:

@@ -15,7 +15,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import restore_options, run_restore
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, echo_row, format_size
+from objstore.cli.output import echo, echo_response, echo_row, format_size, with_store
 from objstore.config.quantities import format_duration
 from objstore.model.plural import counted
 
@@ -280,7 +280,7 @@ def _schedule_line(one: api.SnapshotSchedule) -> str:
     state = {
         "active": f"next at {one.next_run}",
         "failing": f"failing: {one.error}",
-        "paused": "paused until `objstore-node job resume lifecycle`",
+        "paused": with_store("paused until `objstore-node job resume lifecycle`"),
     }[one.state]
     every = format_duration(one.every_seconds)
     return f"{one.name}: every {every}, keep {one.keep}, {state}"

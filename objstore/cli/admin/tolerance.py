@@ -10,7 +10,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
-from objstore.cli.output import echo_response, format_size
+from objstore.cli.output import echo_response, format_size, with_store
 
 __all__ = ["tolerance"]
 
@@ -50,7 +50,7 @@ async def tolerance(
     if losses is None:
         report = await api.get(client, api.FaultTolerance, "tolerance")
         if survive is None:
-            echo_response(report, report.lines(), is_json=is_json)
+            echo_response(report, map(with_store, report.lines()), is_json=is_json)
             return
         losses = report.tolerance
     # An older server rejects the key `data`.
@@ -90,5 +90,5 @@ def _plan_lines(plan: api.TolerancePlan, *, is_dry_run: bool) -> Iterator[str]:
     yield (
         "Nothing was changed."
         if is_dry_run
-        else "Run `objstore-node tolerance` to see what is survived so far."
+        else with_store("Run `objstore-node tolerance` to see what is survived so far.")
     )

@@ -19,7 +19,7 @@ from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, restrict_output_file
+from objstore.cli.output import echo, echo_response, restrict_output_file, with_store
 
 __all__ = ["warehouse"]
 
@@ -127,7 +127,7 @@ async def list_warehouses(client: api.Client, /, *, is_json: bool) -> None:
     found = await api.get(client, api.Warehouses, "warehouses")
     echo_response(found, found.buckets, is_json=is_json)
     if not (found.buckets or is_json):
-        echo("No warehouses. `objstore-node warehouse add BUCKET` makes one.", err=True)
+        echo(with_store("No warehouses. `objstore-node warehouse add BUCKET` makes one."), err=True)
 
 
 @admin_command(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
 from objstore.cli.errors import RequestError
-from objstore.cli.output import echo
+from objstore.cli.output import echo, with_store
 
 if TYPE_CHECKING:
     from objstore.cli.admin import api
@@ -119,5 +119,5 @@ async def _new_key(client: api.Client, name: str) -> dict[str, str]:
 def _without_keys(cause: str, *, is_required: bool) -> dict[str, str] | None:
     if is_required:
         raise RequestError("NoKeys", f"{cause} For settings without keys, add --no-user.")
-    echo(cause, err=True)
+    echo(with_store(cause), err=True)
     return None

@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import apsw
-import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
@@ -24,9 +23,9 @@ from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
 
 __all__ = [
-    "json_of",
     "restore_copy",
     "save_control",
+    "summary_of",
     "time_of",
 ]
 
@@ -128,15 +127,15 @@ async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
         copy.close()
 
 
-def json_of(saved: SavedControl, *, is_own: bool) -> str:
-    """Return a backup's metadata as JSON. `is_own` means that the data is that of a node's local mirror, not of etcd itself."""
-    about = {
+def summary_of(saved: SavedControl, *, is_own: bool) -> dict[str, object]:
+    """Return a backup's metadata for --json. `is_own` means that the data is that of a node's local mirror, not of etcd itself."""
+    return {
         "cluster": saved.cluster,
         "revision": saved.revision,
         "at": saved.at,
         "items": len(saved.items),
+        "is_own": is_own,
     }
-    return msgspec.json.encode(about | {"is_own": is_own}).decode()
 
 
 def time_of(at: int) -> str:

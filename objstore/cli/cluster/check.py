@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.output import echo, echo_json, show_progress
+from objstore.cli.output import echo, echo_json, show_progress, with_store
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
@@ -60,7 +60,7 @@ def print_check(result: StoreCheck, *, is_json: bool) -> int:
     if is_json:
         echo_json(json_of(result))
     for line in [] if is_json else result.lines():
-        echo(line)
+        echo(with_store(line) if line.startswith("Next step:") else line)
     return 0 if result.is_whole else 1
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -22,7 +22,7 @@ from objstore.cli.options import (
     json_option,
     option_group,
 )
-from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file
+from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file, with_store
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -250,6 +250,13 @@ def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command]
     return decorate
 
 
+def _print_result(result: object, lines: Iterable[str], *, is_json: bool) -> None:
+    import msgspec  # noqa: PLC0415 - keeps --help fast
+
+    for line in [msgspec.json.encode(result).decode()] if is_json else map(with_store, lines):
+        click.echo(line)
+
+
 cluster: Final = command_group(
     "cluster",
     "Manage a cluster of several nodes.\n\ndocs/cluster.md explains how to start a cluster, change it and recover it.",
@@ -282,7 +289,7 @@ def status(target: _Node, *, is_json: bool, strict: bool) -> int:
     if is_json:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
-        echo(line)
+        echo(with_store(line))
     return 0 if found.is_healthy() and not (strict and found.has_problems()) else 1
 
 
@@ -301,7 +308,7 @@ def wait(target: _Node, *, is_json: bool, timeout: float | None) -> int:
     )
 
     def report(reason: str) -> None:
-        click.echo(f"Waiting: {reason}", err=True)
+        click.echo(f"Waiting: {with_store(reason)}", err=True)
 
     reason = wait_until_settled(*target, timeout, report)
     if isinstance(reason, RepairsPossible):
@@ -310,7 +317,7 @@ def wait(target: _Node, *, is_json: bool, timeout: float | None) -> int:
         echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
     else:
         failure = "Data is lost" if isinstance(reason, DataLoss) else "Timed out"
-        echo(f"{failure}: {reason}" if reason else "The cluster is settled.")
+        echo(f"{failure}: {with_store(reason)}" if reason else "The cluster is settled.")
     return 1 if reason else 0
 
 
@@ -330,9 +337,9 @@ def _change(target: _Node, *, is_json: bool, **request: str | int) -> int:
     text, outlook = ask_for_change(*target, request)
     is_proposal = bool(request.get("is_trial") and (request.get("add") or request.get("drain")))
     for line in [text] if is_json else plan_lines(outlook, is_proposal=is_proposal):
-        click.echo(line)
+        click.echo(line if is_json else with_store(line))
     if not is_json and outlook.is_in_place and not outlook.pace:
-        click.echo("The next rebalance waits for `objstore-node cluster resume`.", err=True)
+        echo(with_store("The next rebalance waits for `objstore-node cluster resume`."), err=True)
     return 0
 
 
@@ -405,14 +412,12 @@ def save(target: _Node, *, file: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 
     saved, is_own = saving.save_control(*target, file)
-    if is_json:
-        click.echo(saving.json_of(saved, is_own=is_own))
-        return 0
-    click.echo(f"Saved {counted(len(saved.items), 'record')} of cluster {saved.cluster} to {file}")
+    lines = [f"Saved {counted(len(saved.items), 'record')} of cluster {saved.cluster} to {file}"]
     if is_own:
-        click.echo(
+        lines.append(
             "etcd does not respond, so the backup comes from this node's mirror and may lack recent changes."
         )
+    _print_result(saving.summary_of(saved, is_own=is_own), lines, is_json=is_json)
     return 0
 
 
@@ -431,13 +436,11 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
         saved = saving.restore_copy(file, directory)
     except StartupError as error:
         return print_startup_error(error, "Nothing was changed:")
-    if is_json:
-        click.echo(saving.json_of(saved, is_own=True))
-        return 0
-    click.echo(
-        f"Restored the control store in {directory} to its state at {saving.time_of(saved.at)}"
-    )
-    click.echo("Next step: start all nodes, then run: objstore-node cluster recover")
+    lines = [
+        f"Restored the control store in {directory} to its state at {saving.time_of(saved.at)}",
+        "Next step: start all nodes, then run: objstore-node cluster recover",
+    ]
+    _print_result(saving.summary_of(saved, is_own=True), lines, is_json=is_json)
     return 0
 
 
@@ -451,8 +454,6 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
 @yes_option
 @_on_node("Nothing was recovered:", changes=True)
 def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: bool) -> int:
-    import msgspec  # noqa: PLC0415 - keeps --help fast
-
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
     from objstore.cli.cluster.recover import result_lines, run_recovery, show_plan  # noqa: PLC0415
     from objstore.membership.cluster_recovery import RecoverCommand  # noqa: PLC0415
@@ -463,8 +464,7 @@ def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: 
         dial_node(*target, partial(show_plan, command=command, show=show))
         confirm("A recovery cannot be undone.")
     report = dial_node(*target, recovery)
-    for line in [msgspec.json.encode(report).decode()] if is_json else result_lines(report):
-        click.echo(line)
+    _print_result(report, result_lines(report), is_json=is_json)
     return 0 if report.is_complete else 1
 
 
@@ -477,10 +477,8 @@ def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: 
 @yes_option
 @_on_node(changes=True)
 def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: bool) -> int:
-    import msgspec  # noqa: PLC0415 - keeps --help fast
-
-    from objstore.cli.cluster.connection import call_node  # noqa: PLC0415 - the same
-    from objstore.membership.control_repair import RESOLVE  # noqa: PLC0415 - the same
+    from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
+    from objstore.membership.control_repair import RESOLVE  # noqa: PLC0415
 
     if keep is not None:
         confirm(
@@ -488,8 +486,7 @@ def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: b
         )
     result = call_node(*target, RESOLVE, keep)
     lines = _conflict_lines(result.conflicts, is_resolved=result.is_resolved)
-    for line in [msgspec.json.encode(result).decode()] if is_json else lines:
-        click.echo(line)
+    _print_result(result, lines, is_json=is_json)
     return 1 if result.conflicts and not result.is_resolved else 0
 
 
@@ -511,22 +508,18 @@ def _conflict_lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[
 @yes_option
 @_on_node(changes=True)
 def finalize(target: _Node, *, is_json: bool) -> int:
-    import msgspec  # noqa: PLC0415 - keeps --help fast
-
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
     from objstore.cluster.feature_level import FINALIZE  # noqa: PLC0415
 
     confirm("Afterwards, older versions can no longer start, so you cannot roll back.")
     result = call_node(*target, FINALIZE, None)
-    if is_json:
-        click.echo(msgspec.json.encode(result).decode())
-    elif result.level == result.previous:
-        click.echo(f"Feature level is already {result.level}.")
-    else:
-        click.echo(
+    line = f"Feature level is already {result.level}."
+    if result.level != result.previous:
+        line = (
             f"Feature level raised from {result.previous} to {result.level}. "
             "New buckets are spread over all nodes; older versions can no longer start."
         )
+    _print_result(result, [line], is_json=is_json)
     return 0
 
 
