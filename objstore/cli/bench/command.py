@@ -230,25 +230,24 @@ def _run(options: dict[str, Any]) -> int:
 
 
 def _measure(options: dict[str, Any], data: Path | None) -> int:
-    from objstore.cli.bench.screen import Recorder, Terminal, heading  # noqa: PLC0415
+    from objstore.cli.bench.screen import Terminal, heading  # noqa: PLC0415
     from objstore.cli.bench.session import run_plan  # noqa: PLC0415
     from objstore.server.process.event_loop import new_event_loop  # noqa: PLC0415
 
     plan = _plan(options)
     out = sys.stderr if _is_standard_output(options["json_file"]) else sys.stdout
-    recorder = Recorder(options["json_file"], plan, data=data)
-    screen = Terminal(recorder)
+    screen = Terminal(options["json_file"], plan, data=data)
     click.echo(heading(plan, data=data), file=out)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(run_plan(plan, screen))
     finally:
         show_progress()
-        _show(recorder.rows, out)
+        _show(screen.rows, out)
     if plan.keeps:
         kept = data or f"{plan.bucket or 'the bucket'}, prefix objstore-bench/{plan.run_id}/"
         click.echo(f"Kept: {kept}", file=out)
-    return _EXIT_ERRORS if any(row.errors for row in recorder.rows) else 0
+    return _EXIT_ERRORS if any(row.errors for row in screen.rows) else 0
 
 
 def _show(rows: list[Figures], out: Any) -> None:

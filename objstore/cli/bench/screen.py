@@ -16,11 +16,11 @@ from objstore.cli.output import show_progress
 from objstore.clock import SystemClock
 from objstore.model.plural import counted
 
-__all__ = ["Recorder", "Terminal", "heading"]
+__all__ = ["Terminal", "heading"]
 
 
-class Recorder:
-    """Collects the results, and writes each as a JSON line immediately."""
+class Terminal(Screen):
+    """Shows one updating line on a terminal. It collects the results, and writes each as a JSON line immediately."""
 
     def __init__(self, file: IO[str] | None, plan: Plan, *, data: Path | None = None) -> None:
         self.rows: list[Figures] = []
@@ -33,19 +33,12 @@ class Recorder:
             "machine": machine() | ({"data_on": file_system(data)} if data else {}),
         }
 
-    def add(self, figures: Figures) -> None:
+    def finished(self, figures: Figures) -> None:
         self.rows.append(figures)
         if self._file is not None:
             line = figures.as_line() | self._where | {"at_ms": SystemClock().now()}
             self._file.write(json.dumps(line) + "\n")
             self._file.flush()
-
-
-class Terminal(Screen):
-    """Shows one updating line on a terminal; prints nothing to other streams."""
-
-    def __init__(self, recorder: Recorder) -> None:
-        self._recorder = recorder
 
     def progress(self, title: str, duration_s: float) -> Progress | None:
         """Return the callback that draws a measurement's progress line."""
@@ -59,9 +52,6 @@ class Terminal(Screen):
             show_progress(line)
 
         return draw
-
-    def finished(self, figures: Figures) -> None:
-        self._recorder.add(figures)
 
 
 def heading(plan: Plan, *, data: Path | None = None) -> str:

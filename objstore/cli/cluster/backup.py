@@ -128,7 +128,7 @@ async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
 
 
 def summary_of(saved: SavedControl, *, is_own: bool) -> dict[str, object]:
-    """Return a backup's metadata for --json. `is_own` means that the data is that of a node's local mirror, not of etcd itself."""
+    """Return a backup's JSON summary. `is_own` means that the data is that of a node's local mirror, not of etcd itself."""
     return {
         "cluster": saved.cluster,
         "revision": saved.revision,

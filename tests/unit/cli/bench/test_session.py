@@ -15,7 +15,7 @@ from objstore.cli.bench.cases import CASES
 from objstore.cli.bench.load import LoadResult
 from objstore.cli.bench.machine import cpu_model, file_system
 from objstore.cli.bench.results import figures_of
-from objstore.cli.bench.screen import Recorder, Terminal, heading
+from objstore.cli.bench.screen import Terminal, heading
 from objstore.cli.bench.session import Plan, default_keys, measurements
 from objstore.cli.bench.signer import Credentials
 from objstore.cli.bench.target import Target, parse_endpoint
@@ -105,8 +105,7 @@ def test_secrets_do_not_show() -> None:
 def test_figures_are_written_as_they_come() -> None:
     """An interrupted run keeps what it has measured."""
     file = io.StringIO()
-    recorder = Recorder(file, plan("put"), data=Path("/"))
-    screen = Terminal(recorder)
+    screen = Terminal(file, plan("put"), data=Path("/"))
     assert screen.progress("x", 5) is None  # no terminal: no moving line
     result = LoadResult(array("d", [0.5]), elapsed_s=1.0)
     row = figures_of(result, case="put", size_bytes=KIB, concurrency=1, processes=1)
@@ -114,7 +113,7 @@ def test_figures_are_written_as_they_come() -> None:
     line = json.loads(file.getvalue())
     assert (line["case"], line["requests_per_s"], line["endpoint"]) == ("put", 1.0, "own")
     assert {"cpu", "cores", "kernel", "python", "data_on"} == set(line["machine"])
-    assert recorder.rows == [row]
+    assert screen.rows == [row]
 
 
 def test_the_heading_says_how_long_it_takes() -> None:
