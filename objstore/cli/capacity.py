@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from objstore.cli.options import Parsed, json_option
-from objstore.cli.output import echo_response, format_size
+from objstore.cli.output import echo_response, format_size, scheme_text
 from objstore.config.quantities import parse_size
 from objstore.model.plural import counted
 
@@ -26,7 +26,7 @@ _DRIVES: Final = re.compile(r"(?:([0-9]{1,4})\s*x)?(.{0,40})", re.IGNORECASE | r
 _HELP: Final = """Plan a store: show the usable capacity and the survived losses of each choice of `objstore-node tolerance`.
 
 No server is needed. One node is a standalone server. The capacity is for objects above 512 KiB, until one drive is full.
-"Data survives" is about object data. The metadata survives the loss of one node, or of two with tolerance 2.
+`--survive two-nodes` protects only object data against the loss of two nodes. `tolerance 2` also protects the metadata.
 
 \b
 Examples:
@@ -120,22 +120,25 @@ def _both(size: int) -> str:
 
 
 def _lines(choices: Sequence[Choice]) -> Iterator[str]:
-    for one in choices:
-        name = f"--survive {one.data}" if one.data else one.tolerance
-        yield f"tolerance {name}{' (default)' if one.is_default else ''}"
+    for number, one in enumerate(choices, 1):
+        title = f"Option {number}{' (default)' if one.is_default else ''}"
+        command = (
+            f"objstore-node tolerance {f'--survive {one.data}' if one.data else one.tolerance}"
+        )
         if not (one.scheme and one.capacity and one.survives):
-            yield f"  Not possible: it {one.reason}."
+            yield f"{title}: not possible, because `{command}` {one.reason}."
             continue
-        data, parity = map(int, one.scheme.split("+"))
-        copies = f"{parity + 1} copies" if parity else "1 copy"
-        scheme = f"{one.scheme} erasure coding" if data > 1 else copies
-        yield f"  Scheme:         {scheme}, {one.bytes_per_byte:.2f} bytes on disk per byte"
+        yield f"{title}: {scheme_text(one.scheme)}, {one.bytes_per_byte:.2f} bytes on disk per byte"
         yield f"  Usable:         {_both(one.capacity.usable_bytes)}"
         if (empty := 1 - one.capacity.utilization) > _EMPTY_MAX:
             yield f"                  {empty:.0%} of the raw space stays empty when {one.capacity.first_full[0]} is full"
         yield f"  Data survives:  {_survived(one.survives)}"
+        if one.tolerance > 1:
+            yield "  Metadata:       survives two simultaneous failures, and all requests keep working"
+        else:
+            yield "  Metadata:       two simultaneous failures can stop requests and lose the newest changes"
+        yield f"  Choose with:    {command}"
     yield ""
-    yield "Unless you choose tolerance 2, a second simultaneous failure can stop requests and lose the newest metadata."
     yield "Leave free space for each drive's reserve, and for the rebuild of a lost drive or node."
 
 

@@ -15,6 +15,7 @@ from contextlib import contextmanager, redirect_stdout
 import click
 
 from objstore.config.text import printable
+from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 
 __all__ = [
@@ -25,6 +26,7 @@ __all__ = [
     "format_size",
     "json_result",
     "restrict_output_file",
+    "scheme_text",
     "show_progress",
     "space_line",
     "store_options",
@@ -117,6 +119,12 @@ def restrict_output_file() -> bool:
     except OSError:  # no descriptor
         return False
     return is_file
+
+
+def scheme_text(scheme: str) -> str:
+    """Describe a scheme that the admin API gives as `DATA+PARITY`."""
+    data, parity = map(int, scheme.split("+"))
+    return f"{scheme} erasure coding" if data > 1 else counted(1 + parity, "copy", "copies")
 
 
 def space_line(logical_bytes: int, physical_bytes: int, *, is_physical_partial: bool) -> str:

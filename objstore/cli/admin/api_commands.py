@@ -15,8 +15,9 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, format_size, space_line, with_store
+from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
 from objstore.model.plural import counted
+from objstore.model.sizes import format_size
 
 __all__ = ["explain", "locate", "search", "share", "status"]
 
@@ -56,19 +57,13 @@ async def locate(
 explain: Final = hidden_alias(locate, "explain")
 
 
-def _redundancy(scheme: str) -> str:
-    """Describe a scheme that the admin API gives as `DATA+PARITY`."""
-    data, parity = map(int, scheme.split("+"))
-    return f"{scheme} erasure coding" if data > 1 else counted(1 + parity, "copy", "copies")
-
-
 def _placement_lines(found: api.Explanation, places: Mapping[str, str]) -> Iterator[str]:
     where = f"hash {found.hash}, catalog partition {found.partition}"
     yield f"{format_size(found.size)}, {where}"
     if found.is_inline:
         yield "The data is stored inline in the catalog."
         return
-    yield f"{counted(found.blocks_count, 'block')}, stored as {_redundancy(str(found.scheme))}"
+    yield f"{counted(found.blocks_count, 'block')}, stored as {scheme_text(str(found.scheme))}"
     for block in found.blocks:
         ring = f"partition {block.partition} of ring {block.ring_version}"
         yield f"part {block.part}, block {block.number}: {ring}"
@@ -136,7 +131,7 @@ def _status_lines(
 ) -> Iterator[str]:
     online = sum(drive.is_up for drive in cluster.drives)
     drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
-    yield f"{cluster.state}, {drives}, objects stored as {_redundancy(cluster.scheme)}"
+    yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
     for drive in cluster.drives:
         free = f"{format_size(drive.free_bytes)} of {format_size(drive.size_bytes)} free"
         yield f"  {drive.directory}  {free if drive.is_up else 'OFFLINE: ' + drive.cause}"

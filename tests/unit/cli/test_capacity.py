@@ -115,12 +115,21 @@ def test_each_choice_is_what_a_store_reports(layout, tmp_path):
 
 def test_the_text_says_what_is_not_survived():
     output = run("--nodes 3 --drives 4 --drive-size 9TB").output
-    default = output.partition("node+drive (default)")[2].partition("tolerance")[0]
+    default = output.partition("Option 2 (default)")[2].partition("Option")[0]
     assert "5+4 erasure coding, 1.80 bytes" in default
     assert "60.0 TB" in default
     assert "1 node and then 1 drive" in default
     assert "NOT of two nodes" in default
-    assert "needs 5 nodes, not 3" in output
+    assert "Choose with:    objstore-node tolerance --survive node+drive" in default
+    assert "`objstore-node tolerance 2` needs 5 nodes, not 3" in output
+
+
+def test_the_text_tells_two_nodes_from_tolerance_2():
+    *_, data_only, everything = run("--nodes 5 --drive-size 1TB").output.split("Option")
+    assert "tolerance --survive two-nodes" in data_only
+    assert "Metadata:       two simultaneous failures can stop requests" in data_only
+    assert "tolerance 2" in everything
+    assert "Metadata:       survives two simultaneous failures" in everything
 
 
 @pytest.mark.parametrize(
