@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -47,6 +46,11 @@ _NEW_CLUSTER: Final = (
     "This is a standalone store with a new ID. To make it a cluster again, create a new cluster secret, and start it with the "
     "cluster options as the first node of --join. The other nodes start with empty directories."
 )
+_BESIDE_ORIGINAL: Final = (
+    "If the original server runs on this machine, add free ports: --address 127.0.0.1:9010 --console-address 127.0.0.1:9011. "
+    "Admin commands for this store then also need --url http://127.0.0.1:9010."
+)
+_REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
 _ONE_COPY: Final = (
     "The data has one copy, so the loss of any directory loses objects. The server adds redundancy in the background; "
     "`objstore-node status` shows the progress."
@@ -67,6 +71,8 @@ Standalone store: list all its directories, including any whose disk has failed.
 
 Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
 the network from any machine, while clients keep writing. It holds all buckets at one moment, and one copy of the data.
+
+Only large objects have shards. Small objects are saved with the catalog, so a backup with 0 shards can hold many.
 
 Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards and catalog data that the previous
 backup has are hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
@@ -203,9 +209,8 @@ def backup(
         click.echo(
             f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
         )
-        _explain_no_shards(made.manifest.shards)
         _describe_verification(made.manifest)
-        _describe_moment(made.manifest)
+        _describe_contents(made.manifest)
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
@@ -287,12 +292,12 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         click.echo(
             f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
         )
-        _explain_no_shards(made.shards)
+        click.echo(_BESIDE_ORIGINAL if as_new or made.manifest.is_cluster else _REPLACES_ORIGINAL)
         if made.manifest.is_cluster:
             click.echo(_NEW_CLUSTER)
             if len(dirs) > 1:
                 click.echo(with_store(_ONE_COPY))
-        _describe_moment(made.manifest)
+        _describe_contents(made.manifest)
         click.echo(paused_note(dirs))
         _describe_keys(dirs)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
@@ -305,13 +310,6 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
     )
 
 
-def _explain_no_shards(shards: int) -> None:
-    if not shards and sys.stderr.isatty():
-        click.echo(
-            "Small objects have no shards. They are in the catalog, which is included.", err=True
-        )
-
-
 def _describe_verification(manifest: BackupManifest) -> None:
     if manifest.verified_percent < _ALL_PERCENT:
         click.echo(
@@ -320,7 +318,9 @@ def _describe_verification(manifest: BackupManifest) -> None:
         )
 
 
-def _describe_moment(manifest: BackupManifest) -> None:
+def _describe_contents(manifest: BackupManifest) -> None:
+    if not manifest.shards:
+        click.echo("Small objects have no shards. They are in the catalog, which is included.")
     if manifest.is_cluster and not manifest.is_one_moment:
         click.echo(_SEVERAL_MOMENTS)
 

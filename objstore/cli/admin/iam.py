@@ -70,7 +70,9 @@ access: Final = command_group(
     user,
     "add",
     "Create a user with an access key.\n\nA generated secret key is shown only once. "
-    "With --json, the keys are `access_key` and `secret_key`.",
+    "With --json, the keys are `access_key` and `secret_key`.\n\n"
+    "--bucket does not allow ListBuckets, so `aws s3 ls` is denied unless the server runs with --list-accessible-buckets. "
+    "Name the bucket instead: `aws s3 ls s3://photos`.",
     "user add app --bucket photos --json",
     "user add backup --policy readwrite",
     "user add app --access-key app --secret-key-file secret.txt",
