@@ -418,7 +418,9 @@ def test_command_line(server, s3, bucket):
     run = json.loads(command("restore", "--at", at, "--json"))
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"old"
     assert command("status").startswith(f"{run['id']}  Restore of {bucket}/ to ")
-    assert command("status", run["id"]).endswith(f"restore {bucket} --at {run['started']}\n")
+    assert command("status", run["id"]).endswith(
+        f"restore {bucket} --at {run['started']} --url {server.endpoint_url}\n"
+    )
     assert "(done)" in command("cancel", run["id"])
     assert command("window", "off").startswith("The restore window is off.")
 
