@@ -6,17 +6,15 @@ from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
-import msgspec
-
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.output import echo, echo_json, show_progress, with_store
+from objstore.cli.output import echo_response, show_progress, with_store
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
 from objstore.model.names import PartitionId
 from objstore.rpc.client import Client
 
-__all__ = ["check_cluster", "json_of", "print_check"]
+__all__ = ["check_cluster", "print_check", "summary_of"]
 
 
 def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> StoreCheck:
@@ -57,15 +55,13 @@ def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlic
 
 def print_check(result: StoreCheck, *, is_json: bool) -> int:
     """Print the result of `check` or `cluster check`, and return the exit code."""
-    if is_json:
-        echo_json(json_of(result))
-    for line in [] if is_json else result.lines():
-        echo(with_store(line) if line.startswith("Next step:") else line)
+    lines = (with_store(one) if one.startswith("Next step:") else one for one in result.lines())
+    echo_response(summary_of(result), lines, is_json=is_json)
     return 0 if result.is_whole else 1
 
 
-def json_of(result: StoreCheck) -> str:
-    told = {
+def summary_of(result: StoreCheck) -> dict[str, object]:
+    return {
         "is_whole": result.is_whole,
         "drives": [
             {
@@ -87,4 +83,3 @@ def json_of(result: StoreCheck) -> str:
         "problems": [*result.database_problems, *result.unfinished, *result.key_problems],
         "unwritten_count": result.unwritten,
     }
-    return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()

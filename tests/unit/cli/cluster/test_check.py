@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 
 import msgspec
 
 from objstore.cli.cluster import check as cluster_check
-from objstore.cli.cluster.check import check_cluster, json_of
+from objstore.cli.cluster.check import check_cluster, summary_of
 from objstore.integrity.cluster_check import CheckRequest, SeenSlice
 from objstore.integrity.extent_check import DriveFindings
 
@@ -40,4 +39,4 @@ def test_cluster_check_requests_every_page_of_every_partition_and_merges_the_fin
         "  damaged x: torn",
     ]
     assert list(result.lines())[-2] == "  1 behind (a /d)"
-    assert not json.loads(json_of(result))["is_whole"]
+    assert not summary_of(result)["is_whole"]
