@@ -173,6 +173,8 @@ class DeletedKey(msgspec.Struct, frozen=True):
     deleted: str
     at: str
     allow_incomplete: bool
+    is_prefix: bool
+    """Whether longer keys start with this one. A restore with it as `prefix` reverts or deletes those too."""
 
 
 class DeletedKeys(msgspec.Struct, frozen=True):
@@ -402,7 +404,8 @@ class RestoreViews:
                 key, at = history.key.decode(), Instant(deleted - 1)
                 covered = at >= window.earliest(now) if window else versioning is Versioning.ENABLED
                 if covered or versioning is not Versioning.UNSET:  # The rules of `_is_exact`.
-                    keys.append(DeletedKey(key, date_text(deleted), date_text(at), not covered))
+                    times = date_text(deleted), date_text(at)
+                    keys.append(DeletedKey(key, *times, not covered, history.is_prefix))
         return DeletedKeys(keys, None if is_last else page[-1].key.decode())
 
     async def _get_window(

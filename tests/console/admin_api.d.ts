@@ -125,6 +125,7 @@ declare namespace Api {
     deleted: string;
     at: string;
     allow_incomplete: boolean;
+    is_prefix: boolean;
   };
   type DeletedKeys = {
     keys: Array<DeletedKey>;

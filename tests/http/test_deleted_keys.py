@@ -9,6 +9,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
+from objstore.cli.admin.client import AdminClient
 from objstore.cli.main import cli
 from objstore.service.pitr import history
 from tests.http.test_restore import set_policy
@@ -91,6 +92,24 @@ def test_a_key_that_cannot_be_restored_is_not_listed(play):
     play(story)
 
 
+@pytest.mark.parametrize("page_rows", [1, 2, 500])
+@pytest.mark.parametrize("is_versioned", [True, False])
+def test_a_key_that_longer_keys_start_with_is_marked(play, monkeypatch, is_versioned, page_rows):
+    monkeypatch.setattr(history, "PAGE_ROWS", page_rows)
+
+    async def story(client):
+        await (client.versioning("Enabled") if is_versioned else client.window(HOUR_S))
+        expected = {"a": True, "ab": False, "cat.jpg": True, "dir/": True, "dog": False}
+        for key in expected:
+            await client.ok("PUT", key)
+            await client.ok("DELETE", key)
+        for key in ("cat.jpg.bak", "dir/new", "dot"):
+            await client.ok("PUT", key)
+        assert {one["key"]: one["is_prefix"] for one in await client.deleted_keys()} == expected
+
+    play(story)
+
+
 def test_the_listing_needs_permission_for_its_prefix(play):
     async def story(client):
         ann = RestoreClient(client.web.as_user("ann-key", "ann-secret-0123"))
@@ -111,16 +130,43 @@ def test_the_listing_needs_permission_for_its_prefix(play):
     play(story)
 
 
-def test_the_printed_commands_undo_the_deletions(server, s3, bucket):
-    env = {
+@pytest.fixture
+def env(server):
+    return {
         "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
         "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
     }
 
-    def pitr(name, *more):
+
+@pytest.fixture
+def pitr(server, bucket, env):
+    def run(name, *more):
         line = ["pitr", name, bucket, *more, "--url", server.endpoint_url]
         return CliRunner().invoke(cli, line, env=env, catch_exceptions=False)
 
+    return run
+
+
+def test_a_command_that_covers_longer_keys_has_a_warning(pitr, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    for key in ("cat.jpg", "dog.jpg"):
+        s3.put_object(Bucket=bucket, Key=key)
+        s3.delete_object(Bucket=bucket, Key=key)
+    s3.put_object(Bucket=bucket, Key="cat.jpg.bak")
+    assert ["WARNING" in line for line in pitr("list").stdout.splitlines()] == [True, False]
+
+
+def test_a_server_without_the_route_is_reported_as_an_older_release(pitr, monkeypatch):
+    call = AdminClient.api
+    monkeypatch.setattr(
+        AdminClient,
+        "api",
+        lambda self, method, path, **more: call(self, method, f"no-{path}", **more),
+    )
+    assert "NoSuchPath: This server's release cannot list deleted keys" in pitr("list").stderr
+
+
+def test_the_printed_commands_undo_the_deletions(pitr, env, s3, bucket):
     assert "Found no deleted keys" in pitr("list").stderr
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     keys = ["--help", "it's $HOME", "line\n\x1b[2J\u202e'é"]

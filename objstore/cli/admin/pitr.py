@@ -39,6 +39,7 @@ _NEXT_STEPS: Final = {
     "snapshot does not exist": " `snapshot list` shows the names.",
 }
 """By a phrase of the server's error, which names no flag or command."""
+_OLD_SERVER: Final = "This server's release cannot list deleted keys. Upgrade it, or pass an upgraded node with --url."
 _FLAGS: Final = {
     "--dry-run": "Make every check and report the changes, without making them.",
     "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
@@ -91,12 +92,18 @@ async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) ->
     after: str | None = ""
     note = "Found no deleted keys to restore. Only versioning or a window (`pitr window`) from before a deletion keeps them."
     while after is not None:
-        page = await api.get(client, api.DeletedKeys, "deleted-keys", **query, after=after)
+        try:
+            page = await api.get(client, api.DeletedKeys, "deleted-keys", **query, after=after)
+        except RequestError as error:
+            if error.code != "NoSuchPath":
+                raise
+            raise RequestError(error.code, _OLD_SERVER) from error
         for one, row in api.rows(page, "keys", page.keys):
             flag = " --allow-incomplete" if one.allow_incomplete else ""
             command = f"objstore-node pitr restore {query['bucket']}{_option('prefix', one.key)} --at {one.at}{flag}{store}"
-            echo_row(row, f"Deleted {one.deleted}, undo with: {command}", is_json=is_json)
-            note = "A restore also reverts other keys that start with its --prefix. Add --dry-run to check first."
+            risk = " (WARNING: also reverts or deletes longer keys)" if one.is_prefix else ""
+            echo_row(row, f"Deleted {one.deleted}, undo{risk} with: {command}", is_json=is_json)
+            note = "A restore also reverts or deletes other keys that start with its --prefix. Add --dry-run to check first."
         after = page.next
     click.echo(note, err=True)
 

@@ -8,6 +8,7 @@ Memory does not grow with the number of versions of a key.
 from __future__ import annotations
 
 from bisect import insort
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -49,6 +50,8 @@ class KeyHistory(Struct):
     current: Listed | None = None
     is_damaged: bool = False
     """Whether the history is unknown, because the record of a version cannot be read."""
+    is_prefix: bool = False
+    """Whether a longer key starts with this one."""
     newest: list[tuple[Listed, int]] = []
     """Up to 1,000 versions in ascending order, each with the end of its existence. Older ones cannot hide any of them."""
 
@@ -91,6 +94,8 @@ class HistoryScan:
         keys: dict[bytes, KeyHistory] = {}
         ends = [await self._read(keys, space, after) for space in self._spaces]
         end = min((end for end in ends if end is not None), default=None)
+        for key, following in pairwise(sorted(keys)):  # `end` is one of the keys.
+            keys[key].is_prefix = following.startswith(key)
         return [keys[key] for key in sorted(keys) if end is None or key < end], end is None
 
     async def _read(
