@@ -42,7 +42,6 @@ from objstore.model.errors import (
     NoSuchVersion,
     NotFound,
     NotImplementedByStore,
-    ObjstoreError,
     SnapshotGone,
 )
 from objstore.model.instant import Instant
@@ -312,11 +311,15 @@ class Pipeline:
             operation=operation.name,
             source_ip=context.peer,
             clock=self._clock,
+            report_entry=partial(
+                self._observer.request_refused, operation.name, exchange.request_id, 200
+            ),
         )
         try:
             exchange.output = output = await handler(call, typed)
-        except (NoSuchKey, NoSuchVersion) as error:
-            _deny_unless_listable(permits, error)
+        except (NoSuchKey, NoSuchVersion):
+            if denial := permits.listing_denial():
+                raise AccessDenied from denial
             raise
         if type(output) is EventStream:
             authorize = partial(self._authorize_again, context, proof)
@@ -479,12 +482,6 @@ def _as_seen(
     return msgspec.structs.replace(
         bucket, snapshot=snapshot_to_read(request, bucket.name, caller.pin)
     )
-
-
-def _deny_unless_listable(permits: Permits, missing: ObjstoreError) -> None:
-    """Raise `AccessDenied` unless the caller may list the bucket, and so may learn that a key is missing (s3 rule 6.3.11)."""
-    if not permits.may_know_what_is_missing():
-        raise AccessDenied from missing
 
 
 def _not_built(operation: Operation) -> NotImplementedByStore:

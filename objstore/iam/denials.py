@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory, compiled_policy
 from objstore.iam.ldap_view import groups_note
-from objstore.model.errors import InvalidAccessKeyId, SignatureDoesNotMatch
+from objstore.model.errors import AccessDenied, InvalidAccessKeyId, NoSuchKey, SignatureDoesNotMatch
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord
@@ -87,6 +87,8 @@ class DenialLog:
     def note(self, error: Exception, operation: str, request_id: str) -> Refused | None:
         """Record an error if it is a denial. Return a policy denial to be logged: the first of its kind, then one per minute."""
         cause, bucket = error.__cause__, None
+        if isinstance(cause, AccessDenied) and not isinstance(error, NoSuchKey):
+            cause = cause.__cause__  # The denial was reworded for the client.
         if isinstance(cause, Refusal):
             caller, bucket, decision = cause.asked.caller, cause.asked.bucket, cause.decision
             action, resource = _ACTIONS.get(cause.action, cause.action), resource_of(cause.asked)

@@ -156,6 +156,7 @@ class MergeService:
                     async with drives:
                         outcomes[index] = await self._apply(call, entry)
                 except ObjstoreError as error:
+                    call.report_entry(error)
                     row = error_code(error)
                     message = row.message if row.is_internal else error.message or row.message
                     outcomes[index] = MergeOutcome(row.status, row.code, message)

@@ -324,6 +324,7 @@ class ObjectService:
                     call, entry, version_id, bypasses=bypasses
                 )
         except ObjstoreError as error:
+            call.report_entry(error)
             row = error_code(error)
             message = row.message if row.is_internal else error.message or row.message
             return DeleteResult(entry.key, entry.version_id, error=(row.code, message))

@@ -229,19 +229,19 @@ class Permits:
     def to_change_policy(self, bucket: BucketRecord) -> None:
         require(replace(self._asked, bucket=bucket), "s3:putbucketpolicy")
 
-    def may_know_what_is_missing(self) -> bool:
-        """Tell whether the caller may list the names among which one was not found (s3 rule 6.3.11)."""
+    def listing_denial(self) -> AccessDenied | FactAway | None:
+        """Return why the caller may not list the bucket, and so may not learn that a key is missing (s3 rule 6.3.11)."""
         read = self._read
         if read.key is None or read.bucket is None or is_unrestricted(read.caller, read.bucket):
-            return True
+            return None
         listing = replace(
             read, key=None, version_id=None, prefix=read.key.decode("utf-8", "replace")
         )
         try:
             require(listing, "s3:listbucket")
-        except (AccessDenied, FactAway):
-            return False
-        return True
+        except (AccessDenied, FactAway) as denial:
+            return denial
+        return None
 
     def _as(
         self, operation: str, key: bytes | None, version_id: str | None, headers: Mapping[str, str]
@@ -289,7 +289,7 @@ class Permits:
         if isinstance(refusal, FactAway) and refusal.fact is Fact.ENCRYPTION:
             await self._ask(rule, await self._with_encryption(asked))
             return
-        is_lister = _is_refused_read(refusal, asked) and self.may_know_what_is_missing()
+        is_lister = _is_refused_read(refusal, asked) and not self.listing_denial()
         if not (is_lister or _may_change(refusal, asked.bucket)):
             raise refusal
         found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
@@ -342,7 +342,7 @@ class Permits:
             rule(asked)
         except AccessDenied as refusal:
             is_told = version is None and _is_refused_read(refusal, asked)
-            if not (is_told and self.may_know_what_is_missing()):
+            if not is_told or self.listing_denial():
                 raise
             raise NoSuchKey(key=(asked.key or b"").decode("utf-8", "replace")) from refusal
 

@@ -13,6 +13,7 @@ import msgspec
 from objstore.model.changes import Actor, Cause
 from objstore.model.charges import SourceAddress
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import (
     BucketId,
@@ -257,6 +258,8 @@ class Call(msgspec.Struct, frozen=True):
     """Whether the call may change the catalog object of an Iceberg warehouse."""
     restores: SourceAddress | None = None
     """The version of the same key whose bytes the call writes again. Quotas count the two together."""
+    report_entry: Callable[[ObjstoreError], None] = lambda _error: None
+    """Logs the error of one entry of a batch, whose request succeeds."""
 
     def actor(self) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""

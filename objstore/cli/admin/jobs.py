@@ -40,7 +40,8 @@ job: Final = command_group(
 async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     activity = await api.get(client, api.Activity, "activity")
     work, lines, busy = [], [], "waiting" if client.has_store_open else "running"
-    for one in (*activity.jobs, *activity.other_jobs, await _imports(client)):
+    imports, notes = await _imports(client)
+    for one in (*activity.jobs, *activity.other_jobs, imports):
         needs_row = not one.parts or (one.error and not any(part.error for part in one.parts))
         for part in [one, *one.parts] if needs_row else one.parts:
             if part.is_running or part.is_paused or part.error:
@@ -55,7 +56,7 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
                     row | {key: getattr(part, key) for key in ("done", "total", "left", "error")}
                 )
                 lines += _lines(part, **row)
-    lines = lines or ["No background work is in progress."]
+    lines = (lines or ["No background work is in progress."]) + notes
     lines += [f"Node {node} did not respond, so its work is missing." for node in activity.silent]
     lines += ["The server is stopped, so no job advances."] if client.has_store_open else []
     with suppress(RequestError):  # The load needs its own permission.
@@ -66,15 +67,17 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     echo_response(api.raw(activity) | {"work": work}, lines, is_json=is_json)
 
 
-async def _imports(client: api.Client) -> api.OtherJob:
-    """Return the running imports as one job. Each importer is a separate process that reports to the server."""
-    parts = []
-    with suppress(RequestError):  # They need their own permission.
+async def _imports(client: api.Client) -> tuple[api.OtherJob, list[str]]:
+    """Return the running imports as one job, or a note. Each importer is a separate process that reports to the server."""
+    parts, notes = [], []
+    try:
         for one in (await api.get(client, api.ImportList, "imports")).imports:
             if one.is_running and not one.is_stale:
                 counts = one.progress.versions_left, one.progress.versions_copied
                 parts.append(api.OtherJob(one.source, True, *counts, None, one.progress.error))
-    return api.OtherJob("import", False, None, None, None, parts=parts)
+    except RequestError as error:  # They need their own permission.
+        notes.append(f"Imports are not shown. {error}")
+    return api.OtherJob("import", False, None, None, None, parts=parts), notes
 
 
 def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]:

@@ -51,6 +51,7 @@ def gather_from_nodes(router: Router, denials: DenialLog, peers: Sequence[Remote
 
 def gather_from_main(router: Router, denials: DenialLog, main: Client) -> None:
     """In a worker: use the log of the main process, or the local one if it does not respond."""
+    of_worker = denials.gather
 
     async def gather() -> list[Refused]:
         try:
@@ -58,8 +59,5 @@ def gather_from_main(router: Router, denials: DenialLog, main: Client) -> None:
         except Unavailable:
             return denials.own()
 
-    async def local(_request: None) -> list[Refused]:
-        return denials.own()
-
     denials.gather = gather
-    router.register(REFUSED, local)
+    router.register(REFUSED, lambda _: of_worker())

@@ -6,6 +6,7 @@ import json
 
 import anyio
 import boto3
+import msgspec
 import pytest
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
@@ -77,6 +78,55 @@ def test_an_explicit_deny_is_spelled_out_except_in_json(command, client, name, k
     assert listed["silent"] == []
 
 
+def denials_of(command, name):
+    rows = json.loads(command("access denied --json").stdout)["requests"]
+    return [(one["action"], one["resource"]) for one in rows if f"user/{name}" in str(one)]
+
+
+def test_a_denied_key_of_a_batch_is_listed(command, client, name, key):
+    client("s3").create_bucket(Bucket=name)
+    text = document("Allow", "s3:DeleteObject", Resource=f"arn:aws:s3:::{name}/free")
+    client("iam").put_user_policy(UserName=name, PolicyName="free", PolicyDocument=text)
+    batch = {"Objects": [{"Key": "kept"}, {"Key": "free"}]}
+    assert len(client("s3", **key).delete_objects(Bucket=name, Delete=batch)["Errors"]) == 1
+    assert denials_of(command, name) == [("s3:DeleteObject", f"arn:aws:s3:::{name}/kept")]
+
+
+def test_a_read_of_a_missing_key_is_listed_as_a_denied_listing(command, client, name, key):
+    client("s3").create_bucket(Bucket=name)
+    text = document("Allow", "s3:GetObject")
+    client("iam").put_user_policy(UserName=name, PolicyName="read", PolicyDocument=text)
+    line = denied_line(command, client("s3", **key).get_object, Bucket=name, Key="missing")
+    assert f"s3:ListBucket  arn:aws:s3:::{name}  nothing allows it" in line
+
+
+def test_a_denied_entry_of_a_merge_is_listed(command, client, http_server, name, key):
+    client("s3").create_bucket(Bucket=name)
+    text = document("Allow", "s3:*", Resource=f"arn:aws:s3:::{name}/free")
+    client("iam").put_user_policy(UserName=name, PolicyName="free", PolicyDocument=text)
+    keys = RootKeys(key["access_key"], Secret(key["secret_key"]), KeyOrigin.GIVEN)
+    user = AdminClient(keys, _over_http(http_server.endpoint_url, is_verified=False))
+    headers = {"x-amz-merge-version-id": "null", "x-amz-merge-mtime": "1000"}
+    batch = msgspec.msgpack.encode([["object", "kept", headers, b"x"]])
+    assert b"AccessDenied" in anyio.run(user.bucket, "POST", name, "merge-versions", batch)
+    assert denials_of(command, name) == [("s3:PutObject", f"arn:aws:s3:::{name}/kept")]
+
+
+def test_a_response_of_no_such_key_is_not_a_denial(command, client, name, key):
+    client("s3").create_bucket(Bucket=name)
+    text = document("Allow", "s3:ListBucket")
+    client("iam").put_user_policy(UserName=name, PolicyName="list", PolicyDocument=text)
+    with pytest.raises(ClientError, match="NoSuchKey"):
+        client("s3", **key).get_object(Bucket=name, Key="missing")
+    assert denials_of(command, name) == []
+
+
+def test_a_denied_admin_request_on_a_bucket_is_listed(command, client, as_user, name, key):
+    client("s3").create_bucket(Bucket=name)
+    assert as_user(key, f"pitr list {name}").return_value == 1
+    assert denials_of(command, name) == [("s3:ListBucketVersions", f"arn:aws:s3:::{name}")]
+
+
 def test_bad_credentials_are_listed_without_secrets(command, client, name, key):
     access_key, secret = key["access_key"], key["secret_key"]
     for call in (
@@ -119,6 +169,7 @@ def test_job_list_shows_a_running_import(command, client, as_user, http_server, 
     client("iam").put_user_policy(UserName=name, PolicyName="jobs", PolicyDocument=text)
     limited = as_user(key, "job list")
     assert (limited.return_value, name in limited.stdout) == (0, False)
+    assert "Imports are not shown. Access denied: you need the objstore:List" in limited.stdout
     report("finished")
     assert name not in command("job list").stdout
     anyio.run(admin.api, "DELETE", f"imports/{name}")
