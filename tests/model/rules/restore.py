@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition
 
-from tests.model.clock import DAY, HOUR, SECOND, iso_time, now_ms
+from tests.model.clock import DAY, HOUR, SECOND, iso_time, now_ms, parse_time
 from tests.model.invariants import DRY_RUN, NO_LOSS, READ_BACK, SAME_RULES, require, require_equal
 from tests.model.machine import Machine, actors, pick, picks, step
 from tests.model.reference import ENABLED, NULL, UNSET, Change, Version, upload_actions
@@ -111,6 +111,30 @@ class Restore(Machine):
         is_covered = self.window_ms and at >= self.covered_from()
         request = {"at": iso_time(at), "prefix": prefix, "allow_incomplete": allow_incomplete}
         self.check_restore(actor, then, is_covered, **request)
+
+    @precondition(lambda self: self._deleted())
+    @step(at_most=2)
+    def list_deleted(self):
+        """The listing must have each deletion that the window or a version covers, and no key that exists."""
+        page = self.root.admin("GET", "deleted-keys", bucket=self.bucket.name).json()
+        listed = {one["key"]: one for one in page["keys"]}
+        existing = [key for key in listed if self.bucket.current(key)]
+        require(not existing, READ_BACK, f"{existing} exist, but are listed as deleted")
+        for key, (seen_at, version) in self._deleted().items():
+            is_covered = self.window_ms and seen_at >= self.covered_from()
+            is_versioned = version.id != NULL and version in self.bucket.objects()
+            if is_covered or is_versioned:
+                one = listed.get(key)
+                finding = f"{version} existed at {iso_time(seen_at)}, but is listed as {one}"
+                require(one, NO_LOSS, finding)
+                if is_covered:
+                    is_right = parse_time(one["at"]) >= seen_at and not one["allow_incomplete"]
+                    require(is_right, READ_BACK, finding)
+
+    def _deleted(self):
+        """Return the last time and version with which each key was seen that no longer exists."""
+        seen = {one.key: (at, one) for at, versions in self._moments for one in versions}
+        return {key: last for key, last in seen.items() if not self.bucket.current(key)}
 
     def check_restore(self, actor, then, is_covered, **request):
         """`then` has the versions to restore. `is_covered` means that the store keeps all that the restore needs or replaces."""
