@@ -86,9 +86,7 @@ pitr: Final = command_group(
 @click.argument("bucket")
 @click.option("--prefix", default="", metavar="PREFIX", help="List only keys with this prefix.")
 async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) -> None:
-    given = click.get_current_context().params
-    store = "".join(_option(name, given[name]) for name in ("url", "config", "profile"))
-    store += "".join(_option("data", path) for path in given["data"])
+    store = store_options("pitr restore")
     after: str | None = ""
     note = "Found no deleted keys to restore. Only versioning or a window (`pitr window`) from before a deletion keeps them."
     while after is not None:
