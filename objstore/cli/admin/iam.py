@@ -435,7 +435,9 @@ async def denied(client: api.Client, *, is_json: bool) -> None:
     echo_response({"requests": rows, "silent": silent}, map(_denial_line, rows), is_json=is_json)
     for node in silent:  # Only root is given the address.
         echo(f"The list is incomplete: {node or 'a node'} did not respond.", err=True)
-    if not found:
+    if client.has_store_open:
+        echo("The server is stopped. Only a running server keeps denied requests.", err=True)
+    elif not found:
         echo("No requests have been denied since the server started.", err=True)
 
 

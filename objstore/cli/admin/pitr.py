@@ -154,10 +154,8 @@ async def run_restore(
         run = await _wait(client, run)
     echo_response(run, _report(run), is_json=is_json)
     if run.state == "done" and not (run.restored or run.failed or run.snapshot):
-        click.echo(
-            f"To get a deleted object back, run `objstore-node pitr list {run.bucket}`. It shows the time to restore to.",
-            err=True,
-        )
+        hint = f"To get a deleted object back, run `objstore-node pitr list {run.bucket}`. It shows the time to restore to."
+        click.echo(with_store(hint), err=True)
     return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
 
 

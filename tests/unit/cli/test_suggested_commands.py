@@ -63,6 +63,12 @@ def test_undo_commands_and_hints_name_the_store(server, store):
     assert "is paused" not in paste(check(run("scrub", "pause", *store)))
 
 
+def test_access_denied_says_that_a_stopped_store_keeps_no_denials(server, store):
+    server.stop()
+    result = CliRunner().invoke(cli, ["access", "denied", *store[2:]], standalone_mode=False)
+    assert "The server is stopped" in result.stderr
+
+
 NODE = {"peer_address": "a:1", "cluster_secret_file": "my key", "config": "c.toml"}
 
 
