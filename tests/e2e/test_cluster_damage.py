@@ -95,6 +95,7 @@ def follow_the_printed_remedy(store):
     assert back_up(store).code == 0
 
 
+@pytest.mark.extended
 def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, monkeypatch):
     assert store.admin_command("scrub", "pause").code == 0
     assert s3(store, "PUT", KEYS[0], body=bytes(10_000)).status == 200  # With shards, for the check
@@ -125,6 +126,7 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
     assert discarded_files(store) == []
 
 
+@pytest.mark.extended
 def test_record_damaged_in_both_sources_of_a_new_file_is_sealed_and_copied(store):
     """The failed image transfer starts a scrub, so redundancy returns without an operator."""
     for _ in range(150):  # The log is compacted, so a new replica needs an image.

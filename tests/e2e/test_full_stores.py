@@ -111,6 +111,7 @@ def test_server_restarts_without_free_space_or_inodes(tmp_path, drives_count):
         store.check_recovery()
 
 
+@pytest.mark.extended
 def test_cluster_fails_over_and_restarts_without_free_space_or_inodes(tmp_path):
     """etcd and its mirror are on the same drives."""
     require("drives")

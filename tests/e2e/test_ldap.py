@@ -255,6 +255,7 @@ def minio(slapd, tmp_path):
     return server
 
 
+@pytest.mark.extended
 def test_minio_and_objstore_decide_alike(minio, tmp_path):
     audit = tmp_path / "audit.log"
     with minio, like_minio(minio, tmp_path, workers=2, log_level="debug", audit_log=audit) as new:

@@ -165,6 +165,7 @@ def assert_finds_planted(code, rows):
     assert all(kind in found[key] for key, kind in PLANTED.items()), found
 
 
+@pytest.mark.extended
 def test_objects_reach_a_second_site_and_differences_are_found(stores):
     first, second = stores.first, stores.second
     old, one, two = stores.minio.client(), first.client(), second.client()
