@@ -6,6 +6,7 @@ import os
 import shlex
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -48,7 +49,11 @@ _NEW_CLUSTER: Final = (
 )
 _BESIDE_ORIGINAL: Final = (
     "If the original server runs on this machine, add free ports: --address 127.0.0.1:9010 --console-address 127.0.0.1:9011. "
-    "Admin commands for this store then also need --url http://127.0.0.1:9010."
+    "Admin commands for this store, such as `job resume` below, then also need --url http://127.0.0.1:9010."
+)
+_SAME_FILESYSTEM: Final = (
+    "Note: this backup is on the store's filesystem, so its shards can be hard links to the store's files. "
+    "It protects against deletion, but not against damaged files or a failed drive."
 )
 _REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
 _ONE_COPY: Final = (
@@ -77,8 +82,8 @@ Only large objects have shards. Small objects are saved with the catalog, so a b
 Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards and catalog data that the previous
 backup has are hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
 
-Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the same disk
-protects only against accidental deletion.
+Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the store's
+filesystem hard-links the store's shards, and protects only against accidental deletion.
 
 Exit code: 0 success; 1 the backup is incomplete, as described in the output; 2 no backup was created.
 
@@ -212,6 +217,8 @@ def backup(
         _describe_verification(made.manifest)
         _describe_contents(made.manifest)
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
+        if made.manifest.shards and _shares_filesystem(made.folder, dirs):
+            click.echo(_SAME_FILESYSTEM)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
     return max(
@@ -316,6 +323,14 @@ def _describe_verification(manifest: BackupManifest) -> None:
             f"Partly verified: the catalog, all new shards and a rotating {manifest.verified_percent}% of the others. "
             f"Linked from the previous backup without verification: {counted(manifest.unverified_shards, 'shard')}."
         )
+
+
+def _shares_filesystem(folder: Path, dirs: Sequence[Path]) -> bool:
+    for directory in dirs:
+        with suppress(OSError):  # A failed drive may be listed.
+            if directory.stat().st_dev == folder.stat().st_dev:
+                return True
+    return False
 
 
 def _describe_contents(manifest: BackupManifest) -> None:

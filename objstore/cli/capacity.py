@@ -134,9 +134,9 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
             yield f"                  {empty:.0%} of the raw space stays empty when {one.capacity.first_full[0]} is full"
         yield f"  Data survives:  {_survived(one.survives)}"
         if one.tolerance > 1:
-            yield "  Metadata:       survives two simultaneous failures, and all requests keep working"
+            yield "  Metadata:       survives two failed nodes or drives at once, and all requests keep working"
         else:
-            yield "  Metadata:       two simultaneous failures can stop requests and lose the newest changes"
+            yield "  Metadata:       two failed nodes or drives at once can stop requests and lose the newest changes"
         yield f"  Choose with:    {command}"
     yield ""
     yield "Leave free space for each drive's reserve, and for the rebuild of a lost drive or node."

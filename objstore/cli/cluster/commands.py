@@ -260,7 +260,10 @@ def _print_result(result: object, lines: Iterable[str], *, is_json: bool) -> Non
 cluster: Final = command_group(
     "cluster",
     "Manage a cluster of several nodes.\n\ndocs/cluster.md explains how to start a cluster, change it and recover it.",
-    "cluster secret > cluster.key",
+    "cluster secret > cluster.key  # then, on each node:",
+    "serve /mnt/a /mnt/b --address 0.0.0.0:9000 \\\n"
+    "      --peer-address 10.0.0.1:9002 --join 10.0.0.1,10.0.0.2,10.0.0.3 \\\n"
+    "      --cluster-secret-file cluster.key",
     "cluster status",
 )
 

@@ -127,9 +127,9 @@ def test_the_text_says_what_is_not_survived():
 def test_the_text_tells_two_nodes_from_tolerance_2():
     *_, data_only, everything = run("--nodes 5 --drive-size 1TB").output.split("Option")
     assert "tolerance --survive two-nodes" in data_only
-    assert "Metadata:       two simultaneous failures can stop requests" in data_only
+    assert "Metadata:       two failed nodes or drives at once can stop requests" in data_only
     assert "tolerance 2" in everything
-    assert "Metadata:       survives two simultaneous failures" in everything
+    assert "Metadata:       survives two failed nodes or drives" in everything
 
 
 @pytest.mark.parametrize(

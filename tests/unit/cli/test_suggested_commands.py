@@ -113,6 +113,14 @@ def test_backup_and_restore_explain_their_result(server, tmp_path):
         assert restored.client().get_object(Bucket="box", Key="small")["Body"].read() == b"old"
 
 
+def test_a_backup_says_that_it_shares_files_with_the_store(server, tmp_path):
+    server.client().put_object(Bucket="box", Key="large", Body=bytes(1_000_000))
+    output = run("backup", tmp_path / "my data", "--to", tmp_path / "all")
+    assert "hard links to the store's files" in output
+    (shard,) = tmp_path.glob("my data/shards/*/*")
+    assert shard.samefile(next((tmp_path / "all").rglob(shard.name)))
+
+
 def test_the_help_says_that_a_bucket_key_cannot_list_buckets(server, store):
     assert "does not allow ListBuckets" in " ".join(run("user", "add", "--help").split())
     key = json.loads(run("user", "add", "app", "--bucket", "box", "--json", *store))
