@@ -33,7 +33,7 @@ from botocore.config import Config
 
 from benchmarks.e2e_bench import session_pids
 from benchmarks.sdk_servers import cpu_s
-from tests.e2e.test_drive_loss import empty
+from tests.kit.machines.files import wipe
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.waiting import wait_until
 
@@ -116,7 +116,7 @@ class Store(MixedCluster):
         directories = self.directories(self.last)
         self.stop(self.last)
         for directory in directories if self.last else directories[-1:]:
-            empty(directory)
+            wipe(directory)
         self.launch(self.last)
         wait_until(lambda: self.count_logged("rebuild_started") > started, self.log_tails)
         return lambda: self.count_logged("missed=0") > ended

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.e2e.test_drive_loss import empty
+from tests.kit.machines.files import wipe
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
 from tests.tiers import extended
@@ -43,7 +43,7 @@ def test_a_rebuild_reports_the_object_that_it_cannot_restore(etcd_program, tmp_p
         for number in range(KEPT):
             put(f"kept-{number}", 3 * (number + 1))
         cluster.stop(last)
-        empty(replaced)
+        wipe(replaced)
         cluster.start(last)
         cluster.wait_ready(last)
         wait_until(is_rebuilt, cluster.log_tails)
