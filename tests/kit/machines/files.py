@@ -1,4 +1,7 @@
-"""Access to files that a running server may remove or replace."""
+"""Access to files that a running server may remove or replace.
+
+`tests.needs` imports this module before setup, so it uses only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +10,6 @@ import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-
-from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.storage.layout import IDENTITY_NAME
 
 __all__ = ["read_if_present", "remove", "stat_present", "wipe"]
 
@@ -45,6 +45,6 @@ def wipe(directory: Path) -> None:
     The identity goes first and the catalog last, because the server leaves a catalog without an identity alone. In another order,
     the server could initialize the drive again while the test is descheduled, and the test would then remove the new identity.
     """
-    order = {IDENTITY_NAME: 0, CATALOG_FILE_NAME: 2}
+    order = {"objstore-drive.json": 0, "catalog.sqlite": 2}
     for path in sorted(directory.iterdir(), key=lambda path: order.get(path.name, 1)):
         remove(path)
