@@ -23,6 +23,8 @@ class ToleranceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_dry_run: bool = False
     data: Literal["node", "node+drive", "two-nodes"] | None = None
     """What the object data of a cluster must survive. The best erasure code for it is chosen. Null keeps the current code."""
+    drives: Literal[1, 2] | None = None
+    """How many drives may fail at the same time in a store with six or more. Null keeps the current choice."""
 
 
 def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
@@ -30,7 +32,9 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
         return await handler.report()
 
     async def put(_principal: AdminPrincipal, request: ToleranceRequest) -> TolerancePlan:
-        return await handler.choose(request.tolerance, request.data, is_dry_run=request.is_dry_run)
+        return await handler.choose(
+            request.tolerance, request.data, drives=request.drives, is_dry_run=request.is_dry_run
+        )
 
     yield Operation(
         method="GET",

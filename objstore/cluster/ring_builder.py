@@ -10,17 +10,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_marks import OUT, RETIRED, Marks, read_marks
 from objstore.cluster.drive_records import DRIVES, nodes_of, records_in, slot_of
-from objstore.cluster.nodes import DRAINED, REMOVED, WITNESS, NodeRecord, list_nodes, zones_of
+from objstore.cluster.feature_level import FeatureGate
+from objstore.cluster.nodes import (
+    ABSENT,
+    DRAINED,
+    REMOVED,
+    WITNESS,
+    NodeRecord,
+    list_nodes,
+    zones_of,
+)
 from objstore.cluster.ring_stripes import assign_striped
 from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
-from objstore.cluster.tolerance import domains_needed, read_tolerance
+from objstore.cluster.tolerance import domains_needed, drive_tolerance_for, read_tolerance
 from objstore.model.errors import ObjstoreError
+from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import (
     METADATA_PARTITIONS,
@@ -28,14 +40,16 @@ from objstore.placement import (
     Member,
     Ring,
     assign,
+    count_domains,
     in_domains,
     sort_members,
 )
+from objstore.placement.shares import find_domains
 
 __all__ = [
     "DataMembers",
     "PlacementError",
-    "catalog_replicas",
+    "ReplicaRule",
     "cluster_metadata_ring",
     "data_members",
     "local_metadata_ring",
@@ -46,15 +60,50 @@ __all__ = [
 
 METADATA_WIDTH: Final = 3
 """The number of replicas of each metadata partition when the store must tolerate one failure, which is the default."""
+_WIDE: Final = domains_needed(2)
 
 
-def catalog_replicas(tolerance: int, domains_count: int) -> int:
-    """Return the replica count of each metadata partition: 3 or 5.
+class ReplicaRule(NamedTuple):
+    """The inputs that decide how many replicas a metadata partition has, and which drives get none."""
 
-    It is 5 if the store must survive two failures (`tolerance`) and has at least five nodes or drives (`domains_count`).
-    """
-    needed = domains_needed(tolerance)
-    return needed if tolerance > 1 and needed <= domains_count else METADATA_WIDTH
+    tolerance: int = 1
+    drive_tolerance: int = 1
+    marks: Marks = MappingProxyType({})
+
+    def replicas(self, members: Sequence[Member]) -> int:
+        """Return the replica count on these drives. It is 5 if a tolerance of 2 asks for that, and five replicas fit.
+
+        For drive tolerance 2, no node of several may get a majority of them. Nor may a zone, if there are three zones.
+        """
+        nodes = count_domains(members)
+        if self.tolerance > 1 and nodes >= _WIDE:
+            return _WIDE
+        if self.drive_tolerance > 1 and len(members) >= _WIDE:
+            domains = find_domains(members, width=_WIDE)
+            in_zone = domains.zone_cap if domains.zones_count >= METADATA_WIDTH else 0
+            if nodes == 1 or 2 * max(domains.node_cap, in_zone) < _WIDE:
+                return _WIDE
+        is_spread_alone = nodes == 1 and len(members) >= METADATA_WIDTH
+        return METADATA_WIDTH if is_spread_alone else min(METADATA_WIDTH, nodes)
+
+    def unmarked(self, members: tuple[Member, ...]) -> tuple[Member, ...]:
+        """Leave out the marked drives, retired ones first, as long as the others can hold as many replicas."""
+        width = self.replicas(members)
+        for drive in sorted(self.marks, key=lambda drive: (self.marks[drive] != RETIRED, drive)):
+            others = tuple(member for member in members if member.drive != drive)
+            if self.replicas(others) == width:
+                members = others
+        return members
+
+
+async def _replica_rule(control: ControlStore, data_drives: Sequence[Member]) -> ReplicaRule:
+    """Read the rule. `data_drives` include those that are offline, because they are expected to return or to be replaced."""
+    marks = await read_marks(control)
+    expected = [member for member in data_drives if marks.get(member.drive) != RETIRED]
+    drive_tolerance = await drive_tolerance_for(control, expected)
+    if drive_tolerance > 1:
+        await FeatureGate(control).require(DRIVE_TOLERANCE)
+    return ReplicaRule(await read_tolerance(control), drive_tolerance, marks)
 
 
 def next_ring(
@@ -98,15 +147,20 @@ async def data_members(
     newest: Ring | None,
     slots: Collection[DriveId],
     change: Callable[[NodeRecord], NodeRecord],
+    marks: Marks | None = None,
 ) -> DataMembers:
     """Select the drives for the next version of the data placement ring.
 
     It keeps the drives of the current ring (`newest`). It adds the drives in `slots` and the drives of all registered nodes,
-    unless an operator has removed their node. A drive is marked as draining if its node must not receive data.
-    `change` is applied to each node record first, so that a dry run can preview the effect of editing a record.
+    unless an operator has removed their node. A drive is draining if it is marked out or retired, or if its node must not
+    receive data. A dry run passes a `change`, which is applied to each node record first, or other `marks` than the stored ones.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
     nodes = await nodes_of(control, slot_of)
+    marks = await read_marks(control) if marks is None else marks
+    # If a replacement has not yet deleted the old record of its slot, the later record counts.
+    drives = {slot_of(one): one.drive_id for one in records_in(await control.list(DRIVES)).values()}
+    marked = {slot for slot, drive in drives.items() if marks.get(drive) in {OUT, RETIRED}}
     zones = {record.node_id: record.zone for record in records}
     out = {record.node_id for record in records if record.out or WITNESS in record.roles}
     removed = {record.node_id for record in records if record.out == REMOVED}
@@ -118,7 +172,7 @@ async def data_members(
         if slot not in known and nodes.get(slot) not in removed
     ]
     members = tuple(
-        msgspec.structs.replace(member, is_draining=member.node in out)
+        msgspec.structs.replace(member, is_draining=member.node in out or member.drive in marked)
         for member in in_domains([*known.values(), *new], nodes, zones, alone="node-1")
     )
     retired = frozenset(
@@ -138,7 +192,9 @@ async def local_metadata_ring(
     others = [member for member in known if nodes.get(member.drive, node) != node]
     local = [Member(drive, node, ONE_ZONE) for drive in drives]
     members = in_domains([*others, *local], nodes, await zones_of(control), alone="site")
-    width = catalog_replicas(await read_tolerance(control), len(members))
+    rule = await _replica_rule(control, members)
+    members = rule.unmarked(members)
+    width = max(METADATA_WIDTH, rule.replicas(members))
     return next_ring(newest, members, partitions=METADATA_PARTITIONS, width=width)
 
 
@@ -157,12 +213,17 @@ async def cluster_metadata_ring(
         for drive, record in records_in(await control.list(DRIVES)).items()
         if record.node in nodes
     )
-    replicas = catalog_replicas(await read_tolerance(control), listed_count - gateways)
+    storing = {
+        n for n, one in nodes.items() if WITNESS not in one.roles and one.out in {"", ABSENT}
+    }
+    rule = await _replica_rule(control, [member for member in members if member.node in storing])
+    count = listed_count - gateways
+    waits_for_five = newest is None and rule.tolerance > 1 and count >= _WIDE
     return ring_of_nodes(
         newest,
         members,
-        nodes_min=max(1, min(METADATA_WIDTH if newest else replicas, listed_count - gateways)),
-        replicas=replicas,
+        nodes_min=_WIDE if waits_for_five else max(1, min(METADATA_WIDTH, count)),
+        rule=rule,
         out={node for node, record in nodes.items() if record.out},
         drained={node for node, record in nodes.items() if record.out == DRAINED},
     )
@@ -173,27 +234,27 @@ def ring_of_nodes(
     members: tuple[Member, ...],
     *,
     nodes_min: int,
-    replicas: int = METADATA_WIDTH,
+    rule: ReplicaRule = ReplicaRule(),  # noqa: B008 - immutable
     out: Collection[NodeId] = (),
     drained: Collection[NodeId] = (),
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    `out` lists the nodes that should leave the ring. Some of them stay if they are needed to keep `nodes_min` nodes (five if
-    `replicas` is 5 and five are available). The nodes in `drained` are kept first, because a node that is being drained is still
+    `out` lists the nodes that should leave the ring. Some of them stay if they are needed to keep `nodes_min` nodes (five with
+    tolerance 2, if five are available). The nodes in `drained` are kept first, because a node that is being drained is still
     running. A node in `out` that has already left is never added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
     staying = nodes.difference(out)
     reserve = sorted(placed - staying, key=lambda node: (node not in drained, node))
-    is_wide = METADATA_WIDTH < replicas <= len(staying) + len(reserve)
-    staying.update(reserve[: max(0, (replicas if is_wide else nodes_min) - len(staying))])
-    members = tuple(member for member in members if member.node in staying)
-    width = replicas if is_wide else min(METADATA_WIDTH, len(staying))
-    # A migrated standalone store keeps its first ring, whatever its width, until other nodes have joined.
+    is_wide = rule.tolerance > 1 and len(staying) + len(reserve) >= _WIDE
+    staying.update(reserve[: max(0, (_WIDE if is_wide else nodes_min) - len(staying))])
+    members = rule.unmarked(tuple(member for member in members if member.node in staying))
+    width = rule.replicas(members)
+    # A migrated standalone store keeps its first ring until other nodes have joined, or its drive tolerance is raised.
     is_alone = len(staying) == 1 and newest is not None and newest.members == members
-    if len(staying) < nodes_min or is_alone:
+    if len(staying) < nodes_min or (is_alone and rule.drive_tolerance == 1):
         return None
     return next_ring(
         newest,

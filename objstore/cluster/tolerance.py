@@ -7,29 +7,44 @@ An operator chooses 1 or 2, and one control store item holds the value. It deter
     2           5                  k+2 shards                   all but two nodes, so that two can take redirected writes
 
 A store that has too few nodes for tolerance 2, for example after a disaster recovery, uses tolerance 1 until it has enough.
+
+A second item holds the *drive tolerance*. With 2, a store with six or more drives keeps working without any two of them, however
+few nodes it has. It then has five catalog replicas, and small objects get as much parity as large ones. A new store has the item
+from the start, so the layout follows when the store has grown to six drives.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, STORAGE, NodeRecord
-from objstore.model.features import TWO_LOSSES
+from objstore.model.features import DRIVE_TOLERANCE, TWO_LOSSES
 from objstore.model.startup import StartupError
+from objstore.placement import Member, count_domains
+from objstore.placement.shares import find_domains
 
 __all__ = [
+    "DRIVES_MIN",
+    "DRIVE_TOLERANCE_KEY",
     "TOLERANCE_KEY",
+    "can_lose_two_drives",
     "count_data_nodes",
     "domains_needed",
+    "drive_tolerance_for",
+    "read_drive_tolerance",
     "read_tolerance",
     "require_enough",
+    "store_drive_tolerance",
     "store_tolerance",
 ]
 
 TOLERANCE_KEY: Final = "tolerance"
+DRIVE_TOLERANCE_KEY: Final = "drive-tolerance"
+DRIVES_MIN: Final = 6
+"""The number of drives from which drive tolerance 2 takes effect."""
 
 
 def domains_needed(tolerance: int) -> int:
@@ -73,3 +88,29 @@ async def store_tolerance(control: ControlStore, tolerance: int) -> None:
         return
     await FeatureGate(control).require(TWO_LOSSES)
     await control.put(TOLERANCE_KEY, b"%d" % tolerance)
+
+
+def can_lose_two_drives(members: Sequence[Member]) -> bool:
+    """Return whether these drives are enough for drive tolerance 2. No node of several may get three replicas."""
+    if sum(not member.is_draining for member in members) < DRIVES_MIN:
+        return False
+    width = domains_needed(2)
+    return count_domains(members) == 1 or 2 * find_domains(members, width=width).node_cap < width
+
+
+async def read_drive_tolerance(control: ControlStore) -> int:
+    """Return the chosen drive tolerance: 1 or 2. It may not be in effect; see `drive_tolerance_for`."""
+    return 2 if await control.list(DRIVE_TOLERANCE_KEY) else 1
+
+
+async def drive_tolerance_for(control: ControlStore, members: Sequence[Member]) -> int:
+    """Return the drive tolerance of a ring with these members. Its publisher must require `DRIVE_TOLERANCE` if that is 2."""
+    is_wanted = await read_drive_tolerance(control) > 1 and can_lose_two_drives(members)
+    return 2 if is_wanted and await FeatureGate(control).could_be_available(DRIVE_TOLERANCE) else 1
+
+
+async def store_drive_tolerance(control: ControlStore, tolerance: int) -> None:
+    if tolerance > 1:
+        await control.put(DRIVE_TOLERANCE_KEY, b"%d" % tolerance)
+    else:
+        await control.delete(DRIVE_TOLERANCE_KEY)

@@ -332,6 +332,14 @@ class StorageSettings:
         least=1,
         most=2,
     )
+    initial_drive_tolerance: int = per_node(
+        Kind.COUNT,
+        "How many drives may fail at the same time in a new store, once it has six or more. 2 keeps five catalog replicas "
+        "instead of three. It is read only when the store is created; `objstore-node tolerance --drives` changes it later.",
+        default=2,
+        least=1,
+        most=2,
+    )
     initial_data_tolerance: str = per_node(
         Kind.CHOICE,
         "What object data survives in a new cluster: the loss of a `node`, of a node and then a drive (`node+drive`), or of "

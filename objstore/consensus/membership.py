@@ -64,6 +64,7 @@ class ChangeKind(Enum):
 
     ADD_LEARNER = "add_learner"
     PROMOTE = "promote"
+    DEMOTE = "demote"
     REMOVE = "remove"
 
 
@@ -93,6 +94,11 @@ def _promote(membership: Membership, replica: ReplicaId) -> Membership | None:
     )
 
 
+def _demote(membership: Membership, replica: ReplicaId) -> Membership | None:
+    without = _remove(membership, replica) if membership.is_voter(replica) else None
+    return without and _add_learner(without, replica)
+
+
 def _remove(membership: Membership, replica: ReplicaId) -> Membership | None:
     if replica not in membership.members or membership.voters == (replica,):
         return None
@@ -105,6 +111,7 @@ def _remove(membership: Membership, replica: ReplicaId) -> Membership | None:
 _STEPS = {
     ChangeKind.ADD_LEARNER: _add_learner,
     ChangeKind.PROMOTE: _promote,
+    ChangeKind.DEMOTE: _demote,
     ChangeKind.REMOVE: _remove,
 }
 

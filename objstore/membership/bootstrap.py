@@ -28,7 +28,7 @@ from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
-from objstore.cluster.tolerance import require_enough, store_tolerance
+from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY, require_enough, store_tolerance
 from objstore.config.addresses import parse_address
 from objstore.config.control_address import OWN_ETCD, parse_control
 from objstore.config.nodes import listed_nodes, own_node
@@ -122,7 +122,7 @@ class Bootstrapper(NamedTuple):
     tolerance: int = 1
     """The tolerance of a new store. A standalone store keeps its own."""
     founding: Mapping[str, bytes] = MappingProxyType({})
-    """The control store item that lets the founders choose an erasure code."""
+    """The control store items that choose the erasure code and the drive tolerance."""
 
     @classmethod
     def of(
@@ -130,6 +130,8 @@ class Bootstrapper(NamedTuple):
     ) -> Bootstrapper:
         storage = settings.storage
         founding = founding_item(storage.initial_data_tolerance, len(settings.cluster.join))
+        if before is None and storage.initial_drive_tolerance > 1:
+            founding[DRIVE_TOLERANCE_KEY] = b"2"
         return cls(before, secret, storage.initial_tolerance, founding)
 
 

@@ -41,7 +41,7 @@ from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme
 from objstore.placement import Ring
-from objstore.replication.data_rings import open_rings, wanted_ring
+from objstore.replication.data_rings import RingChange, open_rings, wanted_ring
 from objstore.replication.placement_report import PlacementReport, placement_report
 from objstore.replication.quorums import layout_limit
 from objstore.replication.scheme import describe_ring, schemes_of
@@ -163,7 +163,7 @@ class RingChanges:
         rings = await read_rings(self._control, DATA_RINGS)
         before = rings[max(rings)]
         try:
-            after = await wanted_ring(self._control, before, change=change) or before
+            after = await wanted_ring(self._control, before, RingChange(node=change)) or before
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
         moves_bytes = 0 if after is before else self._moved_bytes(before, after, await self._size())

@@ -14,18 +14,25 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.ring_builder import PlacementError, catalog_replicas
+from objstore.cluster.ring_builder import PlacementError, ReplicaRule
 from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
-from objstore.cluster.tolerance import domains_needed, read_tolerance, store_tolerance
+from objstore.cluster.tolerance import (
+    DRIVES_MIN,
+    can_lose_two_drives,
+    domains_needed,
+    read_tolerance,
+    store_drive_tolerance,
+    store_tolerance,
+)
 from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit
-from objstore.model.features import DATA_GOALS, TWO_LOSSES
+from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Extent
 from objstore.placement import Ring, count_domains
-from objstore.replication.data_rings import DataRings, update_ring, wanted_ring
+from objstore.replication.data_rings import DataRings, RingChange, update_ring, wanted_ring
 from objstore.replication.goals import TWO_NODES
 from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN
 from objstore.replication.locations import Drives, located
@@ -77,6 +84,10 @@ class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
     previous_usable_bytes: int | None = None
     used_share: float | None = None
     """The fraction of the online drives that is in use now."""
+    drive_tolerance: int = 1
+    """The drive tolerance that is in effect with this choice."""
+    rewrites_large_objects: bool = True
+    """False if `rewrites_data` concerns only objects of up to 512 KiB."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -106,13 +117,15 @@ class ToleranceHandler:
             and places[slot].node not in survey.cut_off
         ]
         has_room = await asyncio.gather(*map(self._has_room, online))
+        writable = {slot for slot, takes in zip(online, has_room, strict=True) if takes}
         state = StoreState(
             voters=survey.voters,
             rings=rings,
             places=places,
             online=set(online),
             rebuilding=set(await marked_for_rebuild(self.control)),
-            writable={slot for slot, takes in zip(online, has_room, strict=True) if takes},
+            writable=writable,
+            full={self.drives[slot].drive_id for slot in set(online) - writable},
             queued=self._blocks(survey.queue, known, rings),
             is_reduced=self.is_reduced,
         )
@@ -121,7 +134,7 @@ class ToleranceHandler:
     async def report(self) -> FaultTolerance:
         state, survey = await self.state()
         ring = state.rings[-1]
-        no_data_loss, reads, writes = await asyncio.to_thread(loss_limits, state)
+        no_data_loss, reads, writes, older_writes = await asyncio.to_thread(loss_limits, state)
         scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
@@ -131,10 +144,13 @@ class ToleranceHandler:
             no_data_loss=no_data_loss,
             reads=reads,
             writes=writes,
+            older_writes=older_writes,
+            drive_tolerance=ring.drive_tolerance,
             is_lower_bound=len(state.rings) > 1 or survey.queue != () or bool(survey.cut_off),
             is_reached=ring.tolerance == 1 or lowest >= min(ring.tolerance, scheme.m),
             notes=(
                 *self._notes(tolerance, state.rings),
+                *_drive_notes(ring),
                 *_quorum_notes(no_data_loss.drives),
                 *await asyncio.to_thread(_goal_notes, ring),
             ),
@@ -156,48 +172,62 @@ class ToleranceHandler:
         }
 
     async def choose(
-        self, tolerance: int, data: str | None = None, *, is_dry_run: bool = False
+        self,
+        tolerance: int,
+        data: str | None = None,
+        *,
+        drives: int | None = None,
+        is_dry_run: bool = False,
     ) -> TolerancePlan:
-        """Store a tolerance and optionally a goal for `data`, and publish their rings.
+        """Store a tolerance, and optionally a goal for `data` and a tolerance of `drives`. Publish their rings.
 
         `InvalidArgument` and `UpgradeIncomplete` mean that nothing was changed.
         """
         rings = await read_rings(self.control, DATA_RINGS)
         before, gate = rings[max(rings)], FeatureGate(self.control)
-        count = await self._count_domains(before)
         goal = "" if data == TWO_NODES or (data is None and tolerance > 1) else data
-        self._require_enough(tolerance, goal, count)
-        if goal and not await gate.is_supported(DATA_GOALS):
-            await gate.require(DATA_GOALS)  # Its error names the nodes that are too old.
-        try:
-            after = (
-                await wanted_ring(self.control, before, tolerance=tolerance, goal=goal) or before
+        self._require_enough(tolerance, goal, await self._count_domains(before))
+        if drives == 2 and not can_lose_two_drives(before.members):
+            raise InvalidArgument(
+                f"Drive tolerance 2 needs {DRIVES_MIN} drives with data, on one server or spread over at least three nodes. "
+                "Add drives first."
             )
+        for feature, is_used in ((DATA_GOALS, goal), (DRIVE_TOLERANCE, (drives or 1) > 1)):
+            if is_used and not await gate.is_supported(feature):
+                await gate.require(feature)  # Its error names the nodes that are too old.
+        change = RingChange(tolerance=tolerance, drive_tolerance=drives or 0, goal=goal)
+        try:
+            after = await wanted_ring(self.control, before, change) or before
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
-        level = DATA_GOALS.level if after.goal else TWO_LOSSES.level if tolerance > 1 else 0
-        raises_level = await gate.level() < level
+        plan = await self._plan(tolerance, before, after)
+        if not is_dry_run:
+            # A client that disconnects cancels this handler, which must not leave half of a change.
+            await asyncio.shield(self._apply(change))
+        return plan
+
+    async def _plan(self, tolerance: int, before: Ring, after: Ring) -> TolerancePlan:
         old, new = [
             await placement_report(self.control, ring, is_reduced=self.is_reduced)
             for ring in (before, after)
         ]
-        if not is_dry_run:
-            # A client that disconnects cancels this handler, which must not leave half of a change.
-            await asyncio.shield(self._apply(tolerance, goal))
-        rewrites_data = schemes_of(before) != schemes_of(after)
+        level, (was, now) = _level_of(after, tolerance), map(schemes_of, (before, after))
+        rule = ReplicaRule(tolerance, after.drive_tolerance)
         described = partial(describe_ring, domain=self.domain, is_reduced=self.is_reduced)
         return TolerancePlan(
             tolerance=tolerance,
-            catalog_replicas=catalog_replicas(tolerance, count),
+            catalog_replicas=max(3, rule.replicas([m for m in after.members if not m.is_draining])),
             scheme=described(after),
-            new_feature_level=level if raises_level else None,
-            rewrites_data=rewrites_data,
+            new_feature_level=level if await FeatureGate(self.control).level() < level else None,
+            rewrites_data=was._replace(falls_back=now.falls_back) != now,
             lines=new.lines[:1],
             data=after.goal or TWO_NODES if self.domain == "nodes" else None,
             previous_scheme=described(before),
             usable_bytes=new.capacity.usable_bytes if new.capacity else None,
             previous_usable_bytes=old.capacity.usable_bytes if old.capacity else None,
             used_share=await self._used_share(),
+            drive_tolerance=after.drive_tolerance,
+            rewrites_large_objects=(was.large, was.reduced) != (now.large, now.reduced),
         )
 
     def _require_enough(self, tolerance: int, goal: str | None, count: int) -> None:
@@ -216,9 +246,13 @@ class ToleranceHandler:
                 f"and this store has {count}. Add {needed - count} first."
             )
 
-    async def _apply(self, tolerance: int, goal: str | None) -> None:
-        await store_tolerance(self.control, tolerance)
-        await update_ring(self.control, goal)
+    async def _apply(self, change: RingChange) -> None:
+        if change.drive_tolerance > 1:
+            await FeatureGate(self.control).require(DRIVE_TOLERANCE)
+        if change.drive_tolerance:
+            await store_drive_tolerance(self.control, change.drive_tolerance)
+        await store_tolerance(self.control, change.tolerance)
+        await update_ring(self.control, change.goal)
         if self.place_catalog is not None:
             await self.place_catalog()
 
@@ -275,6 +309,24 @@ class ToleranceHandler:
         if tolerance > 1:
             counted = "" if self.is_reduced else ", and are not counted above"
             yield f"REDUCED_REDUNDANCY objects survive only one loss{counted}."
+
+
+def _drive_notes(ring: Ring) -> Iterator[str]:
+    if ring.tolerance == ring.drive_tolerance == 1 and can_lose_two_drives(ring.members):
+        yield (
+            "The catalog has three replicas, so two failed drives can stop writes, and three can lose objects of any size. "
+            "`objstore-node tolerance --drives 2` adds two replicas online, and moves no large objects."
+        )
+
+
+def _level_of(ring: Ring, tolerance: int) -> int:
+    """Return the feature level that a data ring and a chosen tolerance need."""
+    uses = {
+        DRIVE_TOLERANCE: ring.drive_tolerance > 1,
+        DATA_GOALS: ring.goal,
+        TWO_LOSSES: tolerance > 1,
+    }
+    return max((feature.level for feature, is_used in uses.items() if is_used), default=0)
 
 
 def _quorum_notes(kept: LossLimit) -> Iterator[str]:

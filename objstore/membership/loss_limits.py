@@ -16,6 +16,7 @@ from itertools import chain, combinations
 from typing import Final, NamedTuple
 
 from objstore.consensus.quorum import majority_size
+from objstore.metadata.replicas.plan import VOTERS_MIN
 from objstore.model.fault_tolerance import LossLimit, LossLimits
 from objstore.model.names import DriveId
 from objstore.placement import Ring
@@ -29,10 +30,11 @@ from objstore.replication.quorums import (
     stored_schemes,
 )
 
-__all__ = ["Block", "StoreState", "Voters", "component_limits", "loss_limits"]
+__all__ = ["Block", "StoreState", "Voters", "component_limits", "loss_limits", "serving_limit"]
 
 _FAILOVER: Final = frozenset({"etcd", "coordinator"})
 """Reads need these components only after the next loss."""
+_DRIVE_KINDS: Final = ("drive", "drive_after_node")
 
 _Limits = list[tuple[str, int]]
 
@@ -46,10 +48,17 @@ class Voters(NamedTuple):
     current: tuple[Place, ...]
     """The online voters that have all committed entries. Empty if the group does not work now."""
     holds_data: bool = True
+    mirrors: tuple[Place, ...] = ()
+    """The copies from which the group is rebuilt without an operator, if failed drives take its majority."""
 
-    @property
-    def majority(self) -> Quorum:
-        return Quorum(self.current, majority_size(self.size))
+    def majority(self, without: str = "") -> int:
+        """Return the votes that the group needs, or will need after the loss of a node (`plan.to_demote`)."""
+        left = [place.node for place in self.current if place.node != without]
+        is_demoted = (
+            len(self.current) == self.size == len(left) + 2
+            and len(set(left)) == len(left) == VOTERS_MIN
+        )
+        return majority_size(VOTERS_MIN if without and is_demoted else self.size)
 
 
 class Block(NamedTuple):
@@ -72,6 +81,8 @@ class StoreState:
     rebuilding: Collection[DriveId] = ()
     writable: Collection[DriveId]
     """The drives that are online and have free space."""
+    full: Collection[str] = ()
+    """The IDs of the other online drives. Their catalog replicas do not count for new objects."""
     queued: Collection[Block] | None = ()
     """The blocks that wait for repair, or None if they are not known."""
     is_reduced: bool = False
@@ -98,8 +109,8 @@ class StoreState:
         ]
 
 
-def loss_limits(state: StoreState) -> tuple[LossLimits, LossLimits, LossLimits]:
-    """Return the limits for no data loss, for reads and for writes."""
+def loss_limits(state: StoreState) -> Sequence[LossLimits]:
+    """Return the limits for no data loss, for reads, for writes, and for no loss of older writes."""
     places = [*state.places.values(), *(place for group in state.voters for place in group.online)]
     kinds: list[Kind] = ["drive"]
     if any(place.node for place in places):
@@ -117,20 +128,39 @@ def loss_limits(state: StoreState) -> tuple[LossLimits, LossLimits, LossLimits]:
             drives_after_node=limits.get("drive_after_node"),
         )
 
-    return of(0), of(1), of(2)
+    return [*map(of, range(len(lowest["drive"])))]
 
 
-def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _Limits]:
-    """Return the limit of the data and of each group of voters: for no data loss, for reads and for writes."""
+def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _Limits, _Limits]:
+    """Return the limit of the data and of each group of voters, for each guarantee of `loss_limits`."""
     data = ("data", max(min(q.limit(kind) for q in bound) for bound in state.data_bounds))
-    kept = [(g.component, _durability(g, kind)) for g in state.voters if g.holds_data]
-    serving = [(g.component, g.majority.limit(kind)) for g in state.voters]
+    kept, reads, writes, older = [data], [data], [("data", _write_limit(state, kind))], [data]
     spared = () if kind == "drive_after_node" else _FAILOVER
-    return (
-        [data, *kept],
-        [data, *((name, max(count, 0) if name in spared else count) for name, count in serving)],
-        [("data", _write_limit(state, kind)), *serving],
-    )
+    for group in state.voters:
+        name, mirrors = group.component, Quorum(group.mirrors, 1)
+        rebuilt = mirrors.limit(kind) if group.current and kind in _DRIVE_KINDS else -1
+        serving = max(rebuilt, serving_limit(group, kind))
+        reads.append((name, max(serving, 0) if name in spared else serving))
+        writes.append((name, max(rebuilt, serving_limit(group, kind, state.full))))
+        if group.holds_data:
+            # Each node syncs a change on one drive before it is acknowledged, and copies it to the others afterwards.
+            first = Quorum(tuple({place.node: place for place in group.mirrors}.values()), 1)
+            durable = max(_durability(group, kind), min(rebuilt, first.limit(kind)))
+            kept.append((name, durable))
+            older.append((name, max(durable, rebuilt, Quorum(group.current, 1).limit(kind))))
+    return kept, reads, writes, older
+
+
+def serving_limit(group: Voters, kind: Kind, full: Collection[str] = ()) -> int:
+    """Return the losses after which a majority of the voters is current, and not on a `full` drive."""
+    usable = tuple(place for place in group.current if place.drive not in full)
+    if kind != "drive_after_node":
+        return Quorum(usable, group.majority()).limit(kind)
+    nodes = {place.node for place in group.current}
+    if any(not Quorum(usable, group.majority()).without("node", node).is_met for node in nodes):
+        return -1
+    limits = (Quorum(usable, group.majority(n)).without("node", n).limit("drive") for n in nodes)
+    return min(limits, default=-1)
 
 
 def _lowest(limits: _Limits) -> LossLimit:
@@ -151,7 +181,7 @@ def _durability(group: Voters, kind: Kind) -> int:
         left, serving = online.without("node", node), current.without("node", node)
         if group.current and len(serving.places) >= majority:
             # The group goes on, so a majority of the remaining voters gets every entry before a drive fails.
-            left = left._replace(needed=len(left.places) - majority + 1)
+            left = left._replace(needed=len(left.places) - group.majority(node) + 1)
         return min(left.limit("drive"), serving.limit("drive"))
 
     return min((after(place.node) for place in group.online), default=-1)

@@ -90,7 +90,7 @@ class RedundancyHandler:
         (state, survey), etcd_missing = await asyncio.gather(
             self._tolerance.state(), self._etcd_missing()
         )
-        kept, reads, writes = await asyncio.to_thread(component_limits, state, "node")
+        kept, reads, writes, _ = await asyncio.to_thread(component_limits, state, "node")
         broken = [component for component, count in writes if count < 1]
         has_failover = "coordinator" not in broken and bool(
             "etcd" not in broken
@@ -156,9 +156,12 @@ def _data_cause(safety: Redundancy) -> str:
     if safety.catalogue == 1 > safety.data and safety.is_healing and not safety.is_missing_some:
         return "some data may depend on one node until the rebalance and the repairs have finished."
     if min(safety.catalogue, safety.data) < 1:
+        effects = {
+            f"only {int(100 * safety.catalogue)}% of the catalog would stay available": safety.catalogue,
+            "some object data could become unreadable": safety.data,
+        }
         return (
-            f"only {int(100 * safety.catalogue)}% of the catalog and {int(100 * safety.data)}% of "
-            "the data would stay available. If these figures do not rise, a node, drive or link "
-            "is down: `objstore-node cluster check` identifies it."
+            f"{', and '.join(effect for effect, share in effects.items() if share < 1)}. If that does not change, a node, "
+            "drive or link is down, or a drive is full: `objstore-node status` identifies it."
         )
     return ""

@@ -60,9 +60,19 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     data: str | None = None
     """What object data is meant to survive: `node`, `node+drive` or `two-nodes`. Null on a standalone server."""
+    older_writes: LossLimits | None = None
+    """Like `no_data_loss`, for writes that finished a minute before the loss, and so have reached all their drives."""
+    drive_tolerance: int = 1
+    """2 if the store is laid out to keep working without any two drives."""
 
     def lines(self) -> Iterator[str]:
-        guarantees = {"no data loss": self.no_data_loss, "reads": self.reads, "writes": self.writes}
+        older = {"no loss of older writes": self.older_writes} if self.older_writes else {}
+        guarantees = {
+            "no data loss": self.no_data_loss,
+            **older,
+            "reads": self.reads,
+            "writes": self.writes,
+        }
         kinds = [kind for kind in _COLUMNS if getattr(self.reads, kind)]
         rows = [["", *(_COLUMNS[kind][0] for kind in kinds)]]
         for name, limits in guarantees.items():

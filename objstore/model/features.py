@@ -20,6 +20,7 @@ __all__ = [
     "BASE_LEVEL",
     "BATCHED_PURGES",
     "DATA_GOALS",
+    "DRIVE_TOLERANCE",
     "ENCRYPTION",
     "ETCD_ZONES",
     "FEATURES",
@@ -183,7 +184,11 @@ TABLE_ROLLBACKS: Final = Feature("table rollbacks", 4, ())
 ICEBERG_VIEWS: Final = Feature("Iceberg views", 4, ())
 """Format 2 of the catalog object."""
 
+DRIVE_TOLERANCE: Final = Feature("a tolerance of two drives", 5, ("_RingRecord.drive_tolerance",))
+"""Older releases would return to three catalog replicas, and rewrite small objects with less parity."""
+
 FEATURES: Final = (
+    DRIVE_TOLERANCE,
     ICEBERG_VIEWS,
     TABLE_ROLLBACKS,
     DATA_GOALS,

@@ -52,6 +52,7 @@ class _RingRecord(msgspec.Struct, frozen=True, array_like=True):
     goal: str = ""
     parity: int = 0
     wide_table: bytes = b""
+    drive_tolerance: int = 1
 
 
 _CODEC = RecordCodec(_RingRecord, version=1)
@@ -78,6 +79,8 @@ class Ring:
     """The number of parity shards of large objects, or 0 if the width determines their scheme."""
     wide_table: bytes = field(default=b"", repr=False)
     """A second table for a code that is wider than `width`. It may have several slots of a partition on one node."""
+    drive_tolerance: int = 1
+    """In a data ring, 2 if objects of all sizes have the same parity, and can be written without any two drives."""
     wide: Ring | None = field(init=False, repr=False, compare=False)
     """The second table as a ring with the same version and members."""
     _shift: int = field(init=False, repr=False, compare=False)
@@ -142,6 +145,7 @@ class Ring:
                 self.goal,
                 self.parity,
                 self.wide_table,
+                self.drive_tolerance,
             )
         )
 

@@ -11,16 +11,18 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
+from msgspec.structs import replace as replace_fields
 
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
+from objstore.cluster.drive_marks import Marks
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import NodeRecord, list_nodes
-from objstore.cluster.ring_builder import data_members, next_ring
+from objstore.cluster.ring_builder import DataMembers, data_members, next_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
     InvalidRing,
@@ -31,9 +33,15 @@ from objstore.cluster.rings import (
     ring_version,
 )
 from objstore.cluster.rings import read_rings as read_all_rings
-from objstore.cluster.tolerance import count_data_nodes, domains_needed, read_tolerance
+from objstore.cluster.tolerance import (
+    can_lose_two_drives,
+    count_data_nodes,
+    domains_needed,
+    drive_tolerance_for,
+    read_tolerance,
+)
 from objstore.model.errors import RingUnknown
-from objstore.model.features import DATA_GOALS
+from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Scheme
 from objstore.placement import (
@@ -48,7 +56,7 @@ from objstore.replication.goals import end_founding, next_layout
 from objstore.replication.layouts import coded_ring
 from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 
-__all__ = ["DataRings", "open_rings", "read_rings", "update_ring", "wanted_ring"]
+__all__ = ["DataRings", "RingChange", "open_rings", "read_rings", "update_ring", "wanted_ring"]
 
 
 _COPIES: Final = scheme_for(3)
@@ -160,16 +168,23 @@ async def update_ring(control: ControlStore, goal: str | None = None) -> None:
     await publish_ring(control, DATA_RINGS, partial(_ring_to_publish, control, goal=goal))
 
 
+class RingChange(NamedTuple):
+    """What a dry run assumes instead of the stored state. The defaults change nothing."""
+
+    node: Callable[[NodeRecord], NodeRecord] = lambda record: record
+    marks: Marks | None = None
+    tolerance: int = 0
+    drive_tolerance: int = 0
+    goal: str | None = None
+
+
 async def wanted_ring(
     control: ControlStore,
     newest: Ring | None,
-    *,
-    change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
-    tolerance: int = 0,
-    goal: str | None = None,
+    change: RingChange = RingChange(),  # noqa: B008 - immutable
 ) -> Ring | None:
-    """Dry run: return the ring after a `change` of nodes, `tolerance` or `goal`, or None if it stays. Raises `PlacementError`."""
-    ring = await _next_ring(control, newest, change=change, tolerance=tolerance, goal=goal)
+    """Dry run: return the ring after a change, or None if it stays. Raises `PlacementError`."""
+    ring = await _next_ring(control, newest, (), change)
     if ring is not None:
         require_valid(DATA_RINGS, newest, ring)
     return ring
@@ -183,24 +198,37 @@ async def _ring_to_publish(
     goal: str | None = None,
 ) -> Ring | None:
     await end_founding(control, newest, is_chosen=goal is not None)
-    ring = await _next_ring(control, newest, slots=slots, goal=goal)
-    if ring is not None and ring.goal:
-        await FeatureGate(control).require(DATA_GOALS)
+    ring = await _next_ring(control, newest, slots, RingChange(goal=goal))
+    if ring is not None and (ring.goal or ring.drive_tolerance > 1):
+        await FeatureGate(control).require(
+            DRIVE_TOLERANCE if ring.drive_tolerance > 1 else DATA_GOALS
+        )
     return ring
 
 
 async def _next_ring(
-    control: ControlStore,
-    newest: Ring | None,
-    *,
-    slots: Collection[DriveId] = (),
-    change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
-    tolerance: int = 0,
-    goal: str | None = None,
+    control: ControlStore, newest: Ring | None, slots: Collection[DriveId], change: RingChange
 ) -> Ring | None:
-    members, has_several, retired = await data_members(control, newest, slots, change)
+    drives = await data_members(control, newest, slots, change.node, change.marks)
+    ring = await _next_tables(control, newest, drives, change) or newest
+    if ring is None:
+        return None
+    # Drives that are marked out count, or a failure could take parity from small objects.
+    expected = [replace_fields(member, is_draining=False) for member in ring.members]
+    drive_tolerance = change.drive_tolerance or await drive_tolerance_for(control, expected)
+    ring = replace(ring, drive_tolerance=drive_tolerance if can_lose_two_drives(expected) else 1)
+    if newest is not None and ring.version == newest.version:
+        return None if ring == newest else replace(ring, version=newest.version + 1)
+    return ring
+
+
+async def _next_tables(
+    control: ControlStore, newest: Ring | None, drives: DataMembers, wanted: RingChange
+) -> Ring | None:
+    """Return the next ring apart from its drive tolerance, or None if `newest` needs no other change."""
+    (members, has_several, retired), change, goal = drives, wanted.node, wanted.goal
     tolerance, capacities = (
-        tolerance or await read_tolerance(control),
+        wanted.tolerance or await read_tolerance(control),
         await read_capacities(control),
     )
     layout = None

@@ -79,7 +79,7 @@ def stored_schemes(ring: Ring, *, is_reduced: bool = False) -> set[Scheme]:
 def is_writable(ring: Ring, drives_by_node: Collection[int]) -> bool:
     """Return whether nodes with these numbers of usable drives can store objects of any size, if necessary as fallback copies."""
     schemes = schemes_of(ring)
-    needed = [schemes.small] if schemes.has_goal else [schemes.small, schemes.large]
+    needed = [schemes.copies] if schemes.falls_back else [schemes.copies, schemes.large]
     return all(can_write(scheme, drives_by_node, ring.tolerance) for scheme in needed)
 
 

@@ -8,7 +8,8 @@ overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.3
 
 Small bodies are always replicated. Each shard costs a file, a sync and a link, about as much as 512 KiB of data, and replication
 has fewer files to write and only one to read. A ring with a goal is meant to save space, so it replicates only up to 128 KiB, and
-gives bodies up to 512 KiB a code with one shard per node.
+gives bodies up to 512 KiB a code with one shard per node. With drive tolerance 2, both get the parity of the large code
+instead, if that is more.
 """
 
 from __future__ import annotations
@@ -42,6 +43,12 @@ SMALL_BYTES_MAX: Final = 512 * KIB
 COPIED_BYTES_MAX: Final = 128 * KIB
 
 _COPIES_NODES_MAX: Final = 5
+_SMALL_K: Final = 2
+_MEDIUM_K: Final = 4
+"""The data shards of small and medium bodies that have the parity of a wide code.
+
+2+4 and 4+4 take as many bytes as three copies and 2+2.
+"""
 
 _SCHEMES: Final = (
     (11, Scheme(8, 3)),
@@ -59,42 +66,57 @@ class Schemes(NamedTuple):
     """The redundancy schemes of one ring, by object size and storage class."""
 
     small: Scheme
-    """This scheme always uses full copies."""
     medium: Scheme
     large: Scheme
     reduced: Scheme
     """`REDUCED_REDUNDANCY` for large objects."""
+    reduced_medium: Scheme
+    copies: Scheme
+    """The scheme that needs the fewest drives."""
     has_goal: bool = False
-    """Whether the codes were chosen for a goal. Uploads then fall back to `small`, and handoff shards return to their drives."""
+    """Whether the codes were chosen for a goal. Handoff shards then return to their drives."""
+    falls_back: bool = False
+    """Whether an upload that cannot be stored with its scheme gets `copies`."""
 
     @classmethod
     def of(cls, large: Scheme) -> Schemes:
         """Return the schemes of a ring without a goal."""
         copies = scheme_of_small(large)
-        return cls(copies, copies, large, scheme_of_reduced(large))
+        return cls(copies, copies, large, scheme_of_reduced(large), _two_copies(copies), copies)
 
     def for_size(
         self, size: int, *, is_reduced: bool = False, large_above: int = SMALL_BYTES_MAX
     ) -> Scheme:
         if size > large_above:
             return self.reduced if is_reduced else self.large
-        usual = self.medium if size > COPIED_BYTES_MAX else self.small
-        if not is_reduced:
-            return usual
-        return scheme_of_reduced(usual) if usual.k > 1 else Scheme(1, min(usual.m, 1))
+        if size > COPIED_BYTES_MAX:
+            return self.reduced_medium if is_reduced else self.medium
+        return _two_copies(self.copies) if is_reduced else self.small
 
     def of_class(self, *, is_reduced: bool) -> Scheme:
         return self.reduced if is_reduced else self.large
 
 
+def _two_copies(copies: Scheme) -> Scheme:
+    return Scheme(1, min(copies.m, 1))
+
+
 def schemes_of(ring: Ring) -> Schemes:
+    narrow = scheme_for(ring.width)
     if not ring.parity:
-        return Schemes.of(scheme_for(ring.width))
-    medium, large = scheme_for(ring.width), Scheme(ring.widest.width - ring.parity, ring.parity)
+        return Schemes.of(narrow)._replace(falls_back=ring.drive_tolerance > 1)
+    large, copies = Scheme(ring.widest.width - ring.parity, ring.parity), scheme_of_small(narrow)
+    small, medium = copies, narrow
+    if ring.drive_tolerance > 1 and large.m > narrow.m:
+        # These take the first slots of a row of the large code, so they survive whatever that code survives.
+        small, medium = (Scheme(min(k, large.k), large.m) for k in (_SMALL_K, _MEDIUM_K))
     # Only the scheme shows an extent's storage class, so the reduced one differs from the standard one unless that uses less
     # space.
-    reduced = min(scheme_of_reduced(medium), large, key=lambda one: one.width / one.k)
-    return Schemes(scheme_of_small(medium), medium, large, reduced, has_goal=True)
+    reduced = min(scheme_of_reduced(narrow), large, key=lambda one: one.width / one.k)
+    reduced_medium = scheme_of_reduced(narrow) if narrow.k > 1 else _two_copies(copies)
+    return Schemes(
+        small, medium, large, reduced, reduced_medium, copies, has_goal=True, falls_back=True
+    )
 
 
 def scheme_for(domains_count: int, tolerance: int = 1) -> Scheme:

@@ -153,7 +153,7 @@ class DataStore:
         """Return the scheme for a new body of this size, followed by its fallbacks."""
         schemes, usual = self._homes.schemes, self.scheme_of(size)
         found = [self.scheme_of(size, is_reduced=is_reduced), usual]
-        return list(dict.fromkeys([*found, schemes.small] if schemes.has_goal else found))
+        return list(dict.fromkeys([*found, schemes.copies] if schemes.falls_back else found))
 
     def is_reduced(self, extent: Extent) -> bool:
         """Return whether an extent is meant to have reduced redundancy. Its ring version must be loaded.
@@ -204,7 +204,7 @@ class DataStore:
         extent = await self._writer.write(blanks, source, copy_of)
         if extent.scheme == schemes[0]:
             return self.marked(extent) if extent.misplaced else extent
-        if not (self._homes.schemes.has_goal or (self._has_marks and await self._has_marks())):
+        if not (self._homes.schemes.falls_back or (self._has_marks and await self._has_marks())):
             return extent
         mark = REDUCED_MARK if is_reduced else MARK
         return msgspec.structs.replace(extent, misplaced=(mark, *extent.misplaced))

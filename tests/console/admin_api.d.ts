@@ -197,6 +197,8 @@ declare namespace Api {
     is_reached: boolean;
     notes: Array<string>;
     data: string | null;
+    older_writes: LossLimits | null;
+    drive_tolerance: number;
   };
   type FeedBucket = {
     bucket: string;
@@ -942,11 +944,14 @@ declare namespace Api {
     usable_bytes: number | null;
     previous_usable_bytes: number | null;
     used_share: number | null;
+    drive_tolerance: number;
+    rewrites_large_objects: boolean;
   };
   type ToleranceRequest = {
     tolerance: 1 | 2;
     is_dry_run?: boolean;
     data?: "node" | "node+drive" | "two-nodes" | null;
+    drives?: 1 | 2 | null;
   };
   type UnrecoverableObject = {
     bucket: string;

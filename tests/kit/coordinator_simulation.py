@@ -24,6 +24,7 @@ from typing import Final
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
+from objstore.membership.loss_limits import serving_limit
 from objstore.membership.voter_survey import cut_off_nodes, led_in, partition_voters, voting_group
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.nodes.availability import FAILOVER_S
@@ -360,7 +361,7 @@ class Schedule:
         groups = [partition_voters(holders, usable) for holders in led_in(statuses).values()]
         electing = tuple(place for name, place in places.items() if name in asked.map.electorate)
         groups.append(voting_group("coordinator", len(asked.map.electorate), electing))
-        is_safe = len(groups) > PARTITIONS and all(g.majority.limit("node") > 0 for g in groups)
+        is_safe = len(groups) > PARTITIONS and all(serving_limit(g, "node") > 0 for g in groups)
         if not is_safe or not all(node.reaches_etcd for node in nodes):
             return
         lost = self._victim(nodes)

@@ -193,6 +193,7 @@ class SimulatedStore:
             event.wanted,
             self.replica,
             has_caught_up=lambda replica: self._has_caught_up(partition, replica),
+            demoted=event.demoted,
         )
         may_change = self._committed[partition].membership == log.membership
         if change and may_change and keeps_quorum(log.membership, change, event.offline):

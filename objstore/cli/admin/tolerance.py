@@ -29,12 +29,16 @@ _RAISES_LEVEL: Final = (
     "It also raises the feature level to 3, after which you cannot roll back to an older release.\n\n"
     "--survive chooses what the object data of a cluster survives, and so the space that it takes. On four nodes with four "
     "drives each, a byte takes 1.33 bytes with `node`, 1.5 with `node+drive` and 3 with `two-nodes`. The first two raise the "
-    "feature level to 4. Run the command again after adding nodes to get the best code for them.",
+    "feature level to 4. Run the command again after adding nodes to get the best code for them.\n\n"
+    "With --drives 2, any two of six or more drives can fail, also in a cluster of three or four nodes. The catalog gets five "
+    "replicas, and small objects as much parity as large ones. That is the default of a new store. "
+    "It raises the feature level to 5.",
     "tolerance",
+    "tolerance --drives 2",
     "tolerance --survive node+drive --dry-run",
     "tolerance 2 --dry-run",
     "tolerance 2",
-    reads=lambda given: given["losses"] is None and given["survive"] is None,
+    reads=lambda given: not (given["losses"] or given["survive"] or given["drives"]),
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
 @click.option(
@@ -42,19 +46,32 @@ _RAISES_LEVEL: Final = (
     type=click.Choice(["node", "node+drive", "two-nodes"]),
     help="What object data must survive: the loss of a node, of a node and then a drive, or of two nodes.",
 )
+@click.option(
+    "--drives",
+    type=click.IntRange(1, 2),
+    metavar="N",
+    help="How many drives may fail at the same time.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
 @yes_option
 async def tolerance(
-    client: api.Client, losses: int | None, *, survive: str | None, dry_run: bool, is_json: bool
+    client: api.Client,
+    losses: int | None,
+    *,
+    survive: str | None,
+    drives: int | None,
+    dry_run: bool,
+    is_json: bool,
 ) -> None:
     if losses is None:
         report = await api.get(client, api.FaultTolerance, "tolerance")
-        if survive is None:
+        if not (survive or drives):
             echo_response(report, map(with_store, report.lines()), is_json=is_json)
             return
         losses = report.tolerance
-    # An older server rejects the key `data`.
-    request = {"tolerance": losses} | ({"data": survive} if survive else {})
+    # An older server rejects the keys `data` and `drives`.
+    given = {"tolerance": losses, "data": survive, "drives": drives}
+    request = {key: value for key, value in given.items() if value}
     if not dry_run and will_ask():
         plan = await api.put(client, api.TolerancePlan, "tolerance", **request, is_dry_run=True)
         if plan.new_feature_level:
@@ -67,7 +84,9 @@ def _plan_lines(plan: api.TolerancePlan, *, is_dry_run: bool) -> Iterator[str]:
     data = f", data {plan.data}" if plan.data and plan.tolerance == 1 else ""
     yield f"Tolerance {plan.tolerance}{data}: up to {plan.catalog_replicas} catalog replicas; {plan.scheme}."
     yield from plan.lines
-    if plan.rewrites_data:
+    if plan.rewrites_data and not plan.rewrites_large_objects:
+        yield "The rebalancer rewrites objects of up to 512 KiB. Larger objects stay where they are."
+    elif plan.rewrites_data:
         if previous := plan.previous_scheme:
             yield f"Before: {previous}."
         old, new = plan.previous_usable_bytes, plan.usable_bytes

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Self
+from typing import Final, Self
 
 from objstore.consensus import ReplicaId
 from objstore.model.names import NodeId, PartitionId
-from objstore.placement import Ring
+from objstore.placement import Ring, count_domains
 
 __all__ = ["Layout"]
+
+_NODES_MIN: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +48,11 @@ def _electorate(ring: Ring, removed: Collection[NodeId]) -> frozenset[NodeId]:
     """Return the nodes that elect the coordinator, chosen so that, if possible, a majority survives the loss of a zone.
 
     With three or more zones, nodes are left out of any zone that has half of the electing nodes or more. The result is never
-    reduced below a partition's replica count, so that the election survives as many node losses as a partition does.
+    reduced below the number of nodes that a partition needs, so that the election survives as many node losses.
     """
     zones = {member.node: member.zone for member in ring.members if member.node not in removed}
-    while len(zones) > ring.width and len(counts := Counter(zones.values())) > 2:
+    needed = ring.width if count_domains(ring.members) >= ring.width else _NODES_MIN
+    while len(zones) > needed and len(counts := Counter(zones.values())) > 2:
         zone, count = counts.most_common(1)[0]
         if 2 * count < len(zones):
             break

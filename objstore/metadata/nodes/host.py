@@ -23,6 +23,7 @@ from objstore.metadata.replicas.events import (
 )
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.plan import to_demote
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId
@@ -39,6 +40,8 @@ It does not delay detection, because a drive must be stalled or full for longer 
 """
 RECONCILE_S: Final = 0.4
 """The minimum interval between two rounds of membership changes. These move replicas to where the ring assigns them."""
+DEMOTE_S: Final = 15.0
+"""How long a node is down before its two replicas of a partition become learners (`plan.to_demote`)."""
 RESIGN_S: Final = 5.0
 """How long reads of a damaged row are retried, counted from the leader's request that the coordinator replace it as leader."""
 RESIGN_AGAIN_S: Final = 600.0
@@ -58,7 +61,9 @@ class NodeHost(ReplicaHost):
         super().__init__(partitions.names, {})
         self._map = partitions
         self._node_id = node_id
-        self._down: frozenset[NodeId] = frozenset()
+        self.clock: Callable[[], float] = monotonic
+        self._down: dict[NodeId, float] = {}
+        """The nodes that are down, and since when."""
         self._resigned: dict[tuple[ReplicaId, PartitionId], tuple[Epoch, float]] = {}
         """For each local replica and partition, the epoch and time of its last request to give up leadership due to damage."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
@@ -192,11 +197,11 @@ class NodeHost(ReplicaHost):
 
     def note_down(self, down: frozenset[NodeId]) -> None:
         """Record the nodes that are down, and start retaining the log entries that their replicas will need to catch up."""
-        for node in down - self._down:
+        for node in down.difference(self._down):
             for replica in self._map.replicas_on(node):
                 self._retention.leave(replica, monotonic())
                 self._wake.set()
-        self._down = down
+        self._down = {node: self._down.get(node, self.clock()) for node in down}
 
     @property
     def down(self) -> tuple[NodeId, ...]:
@@ -285,12 +290,15 @@ class NodeHost(ReplicaHost):
 
     def align(self) -> None:
         """Ask each local leader to make one membership change toward the replicas that the metadata ring assigns."""
-        for partition in self.unaligned():
-            store = self._serving.get(partition)
-            if store is not None:
-                wanted = self._members.wanted[partition]
-                offline = self._offline({*wanted, *self._voters[partition].members})
-                store.post(Reconcile(partition, wanted, offline=offline))
+        absent = {node for node, since in self._down.items() if self.clock() - since >= DEMOTE_S}
+        unaligned = set(self.unaligned())
+        for partition in sorted(self._serving if absent else unaligned.intersection(self._serving)):
+            wanted, members = self._members.wanted[partition], self._voters[partition]
+            demoted = to_demote(members, self._map.node_id_of, absent)
+            if partition in unaligned or demoted:
+                offline = self._offline({*wanted, *members.members})
+                event = Reconcile(partition, wanted, offline=offline, demoted=demoted)
+                self._serving[partition].post(event)
 
     def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
         super()._stop_serving(partitions)

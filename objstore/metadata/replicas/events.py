@@ -83,6 +83,8 @@ class Reconcile(msgspec.Struct, frozen=True):
     """The partition members whose catalog file is permanently lost."""
     offline: tuple[ReplicaId, ...] = ()
     """Replicas that are currently unreachable."""
+    demoted: tuple[ReplicaId, ...] = ()
+    """Replicas that should be learners for now."""
 
 
 class TransferLeadership(msgspec.Struct, frozen=True):

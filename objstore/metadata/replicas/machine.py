@@ -536,6 +536,7 @@ class ReplicaMachine:
             self.replica,
             has_caught_up=lambda peer: log.known_durable(peer) >= log.commit_index,
             gone=event.gone,
+            demoted=event.demoted,
         )
         if change is not None and keeps_quorum(log.membership, change, event.offline):
             log.propose_change(change, now)

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
+from typing import Final
 
 from objstore.consensus import ChangeKind, Membership, MembershipChange, ReplicaId
 from objstore.model.names import PartitionId
 
 __all__ = [
+    "VOTERS_MIN",
     "choose_leader",
     "keeps_quorum",
     "matches_target",
     "next_change",
+    "to_demote",
     "with_majority_in",
 ]
+
+VOTERS_MIN: Final = 3
 
 
 def next_change(
@@ -23,20 +28,26 @@ def next_change(
     *,
     has_caught_up: Callable[[ReplicaId], bool],
     gone: Collection[ReplicaId] = (),
+    demoted: Collection[ReplicaId] = (),
 ) -> MembershipChange | None:
     """Return the next membership change toward the target voters in `wanted`, or None if no change is needed or possible yet.
 
     New replicas are added before unwanted ones are removed, so that no step reduces redundancy. There are two exceptions. An
     unwanted learner is removed first, because nothing depends on it. So is an unwanted voter in `gone` (permanently lost),
     because it raises the quorum but cannot vote. The leader is never removed; it must transfer leadership first.
+
+    The voters in `demoted` become learners before anything else changes.
     """
+    for voter in membership.voters:
+        if voter in demoted:
+            return MembershipChange(ChangeKind.DEMOTE, voter)
     unwanted = [voter for voter in membership.voters if voter not in wanted and voter != leader]
     removable = [learner for learner in membership.learners if learner not in wanted]
     removable += [voter for voter in unwanted if voter in gone]
     if removable:
         return MembershipChange(ChangeKind.REMOVE, removable[0])
     for learner in membership.learners:
-        if has_caught_up(learner):
+        if has_caught_up(learner) and learner not in demoted:
             return MembershipChange(ChangeKind.PROMOTE, learner)
     for replica in wanted:
         if replica not in membership.members:
@@ -44,6 +55,20 @@ def next_change(
     if unwanted and not membership.learners:
         return MembershipChange(ChangeKind.REMOVE, unwanted[0])
     return None
+
+
+def to_demote(
+    membership: Membership, node_of: Callable[[ReplicaId], Hashable], absent: Collection[Hashable]
+) -> tuple[ReplicaId, ...]:
+    """Return the replicas that should not vote while the nodes in `absent` are offline.
+
+    If one node has two of five replicas, the other three are a bare majority. As the only voters, they survive a further loss.
+    They must be on three nodes, so that every commit still reaches two nodes.
+    """
+    away = tuple(replica for replica in membership.members if node_of(replica) in absent)
+    left = [node_of(voter) for voter in membership.voters if voter not in away]
+    is_pair = len(away) == len(left) - 1 and len(set(map(node_of, away))) == 1
+    return away if is_pair and len(left) == len(set(left)) == VOTERS_MIN else ()
 
 
 def keeps_quorum(

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.tolerance import store_tolerance
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Settings
 from objstore.drives.control_store import open_control
@@ -35,6 +34,7 @@ from objstore.server.backends.standalone import (
     load_root_keys,
     standalone_operations,
     startup_notices,
+    store_initial_tolerances,
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
@@ -115,8 +115,7 @@ async def open_multidrive(
         await control.adopt(site.drive_id, path, instead_of=instead_of)
 
     fresh = await directories.register(control, adopt)
-    if directories.is_new and settings.storage.initial_tolerance > 1:
-        await store_tolerance(control, settings.storage.initial_tolerance)
+    await store_initial_tolerances(control, settings, directories)
     replicas = NodeReplicas(
         control,
         node=directories.node_id,

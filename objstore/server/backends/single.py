@@ -32,6 +32,7 @@ from objstore.server.backends.standalone import (
     load_root_keys,
     standalone_operations,
     startup_notices,
+    store_initial_tolerances,
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
@@ -97,6 +98,7 @@ async def open_single(
             reserve_bytes=directories.reserve_bytes,
         )
     catalog = SqlCatalog([await process.stack.enter_async_context(store)])
+    await store_initial_tolerances(control, settings, directories)
     rings = await open_rings(
         control, directories.drives, keeps_ring=process.mode is not Mode.SERVER
     )

@@ -12,7 +12,7 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import is_balanced
-from objstore.cluster.tolerance import require_enough
+from objstore.cluster.tolerance import require_enough, store_drive_tolerance, store_tolerance
 from objstore.config.root_keys import RootKeys, find_root_keys_on
 from objstore.config.settings import Settings
 from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
@@ -39,6 +39,7 @@ __all__ = [
     "open_directories",
     "standalone_operations",
     "startup_notices",
+    "store_initial_tolerances",
 ]
 
 _NAMES_LOGGED: Final = 100
@@ -77,6 +78,15 @@ def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:
             _log.error("files_of_others", directory=str(directory), cause=cause)
     elif is_replicated or paths[0] in foreign:
         raise foreign_files_error(foreign)
+
+
+async def store_initial_tolerances(
+    control: ControlStore, settings: Settings, directories: DataDirectories
+) -> None:
+    if directories.is_new and settings.storage.initial_tolerance > 1:
+        await store_tolerance(control, settings.storage.initial_tolerance)
+    if directories.is_new and settings.storage.initial_drive_tolerance > 1:
+        await store_drive_tolerance(control, settings.storage.initial_drive_tolerance)
 
 
 async def load_root_keys(

@@ -247,7 +247,7 @@ def test_an_invalid_ring_fails_the_job_and_the_dry_run_but_not_a_start(play, mon
         rings = await open_rings(cluster.control, ())
         assert rings.version == 1
         with pytest.raises(InvalidRing):
-            await wanted_ring(cluster.control, rings.current, change=lambda record: record)
+            await wanted_ring(cluster.control, rings.current)
 
     play(story, "---")
 

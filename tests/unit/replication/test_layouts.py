@@ -20,7 +20,7 @@ from objstore.model.errors import UpgradeIncomplete
 from objstore.model.objects import Scheme
 from objstore.placement import Member, Ring, sort_members
 from objstore.replication import layouts
-from objstore.replication.data_rings import open_rings, update_ring, wanted_ring
+from objstore.replication.data_rings import RingChange, open_rings, update_ring, wanted_ring
 from objstore.replication.goals import founding_item
 from objstore.replication.layouts import choose_layout, coded_ring
 from objstore.replication.scheme import describe_ring, schemes_of
@@ -194,7 +194,7 @@ def test_a_cluster_with_an_older_node_keeps_copies_until_it_is_upgraded_and_aske
         await cluster.change("a", level=4)
         before = await cluster.rings()
         assert before.scheme == COPIES
-        planned = await wanted_ring(cluster.control, before.current, goal="node+drive")
+        planned = await wanted_ring(cluster.control, before.current, RingChange(goal="node+drive"))
         assert await FeatureGate(cluster.control).level() == 1
         await update_ring(cluster.control, "node+drive")
         after = await cluster.rings()

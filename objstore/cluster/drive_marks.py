@@ -1,0 +1,38 @@
+"""Drive marks: control store items that take a drive out of the rings.
+
+A mark names a drive incarnation. A replacement has a new ID, so it takes the old drive's slot in the rings again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.names import DriveId
+
+__all__ = ["CATALOG", "MARKS", "OUT", "RETIRED", "Marks", "read_marks", "write_mark"]
+
+MARKS: Final = "drive-marks/"
+"""Key prefix of the marks. The drive ID follows it."""
+CATALOG: Final = "catalog"
+"""The drive is offline, and its catalog replicas move to other drives."""
+OUT: Final = "out"
+"""The drive is offline, and its shards are rebuilt on other drives too."""
+RETIRED: Final = "retired"
+"""An operator has taken the drive out of both rings."""
+
+Marks: TypeAlias = Mapping[DriveId, str]
+
+
+async def read_marks(control: ControlStore) -> dict[DriveId, str]:
+    items = await control.list(MARKS)
+    return {DriveId(item.key.removeprefix(MARKS)): item.value.decode() for item in items}
+
+
+async def write_mark(control: ControlStore, drive: DriveId, mark: str) -> None:
+    """Store a drive's mark. An empty one returns the drive to the rings."""
+    if mark:
+        await control.put(MARKS + drive, mark.encode())
+    else:
+        await control.delete(MARKS + drive)
