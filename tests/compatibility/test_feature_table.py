@@ -29,7 +29,7 @@ from tests.compatibility import discovery
 from tests.compatibility.released import RELEASES, load_sample
 from tests.compatibility.test_formats import RECORDS, short, successors
 
-RELEASED_LEVELS = {"fadf873": 1, "d37f80e8": 2, "a852f77c": 3}
+RELEASED_LEVELS = {"fadf873": 1, "d37f80e8": 2, "a852f77c": 3, "901fdc7c": 4}
 """The highest level that each release supports."""
 
 SAFE_TO_DROP = {

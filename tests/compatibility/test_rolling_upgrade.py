@@ -25,7 +25,7 @@ from tests.tiers import extended
 
 BUCKET = "upgrade"
 SERVICES = "services"
-VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0"}
+VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0", "901fdc7c": "0.3.0"}
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 LONG_METADATA = {"note": "n" * 1_000}

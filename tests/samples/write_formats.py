@@ -2,11 +2,11 @@
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive a852f77c objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/a852f77c
+    release=$(mktemp -d) && git archive 901fdc7c objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/901fdc7c
 
 Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
-this file are those of a852f77c.
+this file are those of 901fdc7c.
 """
 
 import ast
@@ -70,14 +70,15 @@ def decoded_types():
             yield from get_args(method.__orig_class__)
 
 
-def nested_types(info):
+def nested_types(info, enclosing=()):
     """Yield a type and all types that it contains."""
     yield info
     children = [field.type for field in getattr(info, "fields", ())]
     children += [*getattr(info, "types", ()), *getattr(info, "item_types", ())]
     children += [getattr(info, name, None) for name in ("item_type", "key_type", "value_type")]
     for child in filter(None, children):
-        yield from nested_types(child)
+        if not any(child is outer for outer in enclosing):
+            yield from nested_types(child, (*enclosing, info))
 
 
 def serialized_classes():
@@ -106,17 +107,20 @@ def choices(info):
     return getattr(info, "types", None) or getattr(info, "values", ())
 
 
-def example(info, variant, numbers):
-    """Return a value of a type. All scalars differ, and `variant` selects among alternatives."""
+def example(info, variant, numbers, enclosing=()):
+    """Return a value of a type. All scalars differ, and `variant` selects among alternatives.
+
+    A map whose values are of an `enclosing` type stays empty, which ends the recursion.
+    """
     number = next(numbers)
 
     def of(child):
-        return example(child, variant, numbers)
+        return example(child, variant, numbers, (*enclosing, info))
 
     if options := choices(info):
         chosen = options[variant % len(options)]
         if isinstance(info, types.UnionType):
-            return example(chosen, variant // len(options), numbers)
+            return example(chosen, variant // len(options), numbers, enclosing)
         return chosen
     if isinstance(info, (*RECORD_TYPES, types.DataclassType)):
         return info.cls(**{field.name: of(field.type) for field in info.fields})
@@ -125,7 +129,8 @@ def example(info, variant, numbers):
     if isinstance(info, types.CollectionType):
         return [of(info.item_type)]
     if isinstance(info, types.DictType):
-        return {of(info.key_type): of(info.value_type)}
+        is_recursive = any(info.value_type is outer for outer in enclosing)
+        return {} if is_recursive else {of(info.key_type): of(info.value_type)}
     return {
         types.IntType: number,
         types.FloatType: number + 0.5,

@@ -31,6 +31,11 @@ DEPLOYMENTS = {
     "cluster": {"nodes": 3, "first_port": 19_400},
 }
 """Arguments of `MixedCluster`. The cluster's ports are fixed because etcd and the node records store them."""
+CODED_DEPLOYMENTS = {
+    "six-drives": {"nodes": 1, "drives": 6},
+    "coded-cluster": {"nodes": 4, "drives": 4, "first_port": 19_440},
+}
+"""Further deployments, of which only `write_coded_stores.py` writes samples."""
 WRITTEN_AT = datetime(2025, 1, 1, tzinfo=UTC)
 """The time that servers and clients are set to while they write the samples."""
 BUCKET_READS = (
@@ -48,8 +53,9 @@ def deployment(name, folder, now):
         moment = datetime.now(UTC) + timedelta(seconds=offset_s)  # noqa: TID251
         return moment.replace(tzinfo=None) if remove_tzinfo else moment
 
+    arguments = (DEPLOYMENTS | CODED_DEPLOYMENTS)[name]
     with (
-        MixedCluster(folder, clock_offset_s=offset_s, **DEPLOYMENTS[name]) as cluster,
+        MixedCluster(folder, clock_offset_s=offset_s, **arguments) as cluster,
         mock.patch("botocore.auth.get_current_datetime", shifted_now),
         mock.patch("botocore.crt.auth.get_current_datetime", shifted_now),
     ):

@@ -210,9 +210,8 @@ def populate(cluster, name):
 def back_up(cluster, release):
     """Back up the running store into `backup/`."""
     if len(cluster.nodes) > 1:
-        secret = str(cluster.folder / "cluster.key")
-        peer = f"127.0.0.1:{full.DEPLOYMENTS['cluster']['first_port'] + 2}"
-        source = ["--peer-address", peer, "--cluster-secret-file", secret]
+        secret = str(cluster.secret)
+        source = ["--peer-address", cluster.peer_address(0), "--cluster-secret-file", secret]
     else:
         source = map(str, cluster.directories(0))
     done = cluster.run(release, "backup", *source, "--to", str(cluster.folder / "backup"))

@@ -94,7 +94,9 @@ def create_table(cluster, s3):
     cluster.admin(0, "warehouses/box", "PUT", {})
     iceberg(cluster, "namespaces", {"namespace": ["db"]})
     iceberg(cluster, "namespaces/db/tables", {"name": "events", "schema": SCHEMA})
-    iceberg(cluster, TABLE, appending(1))
+    commit = appending(1)
+    commit["updates"][0]["snapshot"]["timestamp-ms"] = int(full.WRITTEN_AT.timestamp() * 1000)
+    iceberg(cluster, TABLE, commit)
 
 
 def attach_ldap_policies(cluster):
