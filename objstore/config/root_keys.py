@@ -1,8 +1,8 @@
 """The root key pair: configured by the operator, read from its file, or generated once.
 
-The file is in the first data directory with mode 0600. It is written durably (temporary file, sync, link, directory sync), so the
-pair shown at the first startup stays valid for all later ones. Configured keys take precedence while they are set; the file is
-then neither read nor changed.
+Each directory that holds the catalog has a copy of the file, with mode 0600. It is written durably (temporary file, sync, link,
+directory sync), so the pair shown at the first startup stays valid for all later ones. Configured keys take precedence while they
+are set; the file is then neither read nor changed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ __all__ = [
 ]
 
 ROOT_KEYS_FILE = "root-keys.toml"
-"""Name of the file within the first data directory."""
+"""Name of the file within a data directory."""
 
 STORE_KEY_FILE = "store-key"
 """Name of the file with the key that seals the secrets of users, within each data directory."""
@@ -61,7 +61,7 @@ class KeyOrigin(Enum):
     """Where the root keys of this start came from."""
 
     GIVEN = "given by the settings"
-    STORED = "from the file in the first data directory"
+    STORED = "from the file in the data directories"
     MADE = "made at this start"
     DEVELOPMENT = "the fixed keys of development mode"
 

@@ -6,6 +6,7 @@ what would be valid.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import socket
@@ -25,9 +26,11 @@ from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
+from objstore.storage.system import FAILURES
 
 __all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "website_problems"]
 
+_DEAD_DRIVE = (*FAILURES, errno.ENOTCONN, errno.ESTALE, errno.ENODEV, errno.ENXIO)
 _ACCESS_KEY = re.compile(r"[A-Za-z0-9._-]{3,128}", re.ASCII)
 ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
 """MinIO's root user is often an email address. The excluded characters separate the fields of a signature."""
@@ -189,7 +192,7 @@ def _directories(settings: Settings) -> Iterator[str]:
             yield f"dirs: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
         elif wrong := _unreachable(path):
             yield f"dirs: {wrong}"
-        elif path.exists():
+        elif os.path.exists(path):  # noqa: PTH110 - never raises
             if not path.is_dir():
                 yield f"dirs: {path} is not a directory"
         elif wrong := _misread(str(path)):
@@ -216,7 +219,7 @@ def _volumes(settings: Settings) -> Iterator[str]:
 
 
 def _nearest_existing(path: Path) -> Path:
-    return next(place for place in (path, *path.absolute().parents) if place.exists())
+    return next(place for place in (path, *path.absolute().parents) if os.path.exists(place))  # noqa: PTH110 - never raises
 
 
 def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
@@ -255,6 +258,8 @@ def _unreachable(path: Path) -> str:
     except (FileNotFoundError, NotADirectoryError):
         return ""
     except OSError as error:
+        if error.errno in _DEAD_DRIVE:
+            return ""  # The startup plan keeps it offline.
         return f"{path} is not accessible to user {os.geteuid()}: {(error.strerror or str(error)).lower()}"
     return ""
 

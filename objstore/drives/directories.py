@@ -35,6 +35,7 @@ from objstore.cluster.drive_records import (
     DriveRecord,
     Runs,
     records_in,
+    same_directory,
     slot_of,
 )
 from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level, mark_new_store
@@ -159,7 +160,7 @@ class DataDirectories:
         `wanted`, if set, is the store ID that the directories must have. If `keeps_layout` is True, no drive will be added,
         replaced or reinitialized. This call blocks.
         """
-        seen, known = discover_directories(directories, is_shared=settings.is_shared)
+        seen, known = discover_directories(directories, store=wanted, is_shared=settings.is_shared)
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
 
@@ -208,6 +209,9 @@ class DataDirectories:
         fresh = set()
         for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             if data_dir.drive is None:
+                # Otherwise the next start would take its bare mount point for a new drive.
+                if records[data_dir.drive_id].path != data_dir.path:
+                    await self.record(control, data_dir)
                 continue
             instead_of = planned.replaces or data_dir.drive_id
             if data_dir.drive_id not in records:
@@ -240,6 +244,7 @@ class DataDirectories:
             raise StartupError(f"{data_dir.directory} cannot be used: {data_dir.cause}")
         data_dir.drive_id, data_dir.slot = known.drive_id, slot_of(known)
         data_dir.device, data_dir.inode = known.device, known.inode
+        data_dir.is_suspect = known.is_doubted
         self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, data_dir.cause)
         _log.error("drive_offline", directory=data_dir.path, cause=data_dir.cause)
 
@@ -304,12 +309,14 @@ class DataDirectories:
 
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown in each online data directory. The caller must not write to the drives afterwards."""
-        with suppress(OSError):
-            for data_dir in self.listed:
+        for data_dir in self.listed:
+            with suppress(OSError):
                 if data_dir.drive is not None and self._has_run:
                     self._mark(data_dir, is_closed=True)
 
     def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:
+        if not same_directory(data_dir.directory, data_dir.device, data_dir.inode):
+            raise FileNotFoundError(data_dir.path)  # It was unmounted a moment ago.
         if read_node(data_dir.directory, self.cluster_id) != self.node_id:
             write_node(data_dir.directory, self.cluster_id, self.node_id)
         paths = (*(data_dir.path for data_dir in self.listed), *self.unlisted.values())
@@ -386,7 +393,7 @@ class DataDirectories:
             is_bootstrap=self._is_bootstrap,
             is_shared=data_dir.is_shared,
         )
-        data_dir.is_suspect = False
+        data_dir.is_suspect = data_dir.is_damaged = False
         self._open(data_dir)
         if data_dir.drive is None:
             raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
@@ -394,8 +401,8 @@ class DataDirectories:
     def reinitialize(self, data_dir: DataDirectory) -> None:
         """Give a drive a new ID and discard its catalog and control store files, but keep its shards. This call blocks.
 
-        A corrupt catalog is quarantined for the operator. A catalog that is only suspected of having lost writes is deleted,
-        because the other drives hold all of its data and the new copy may need the space.
+        The catalog is quarantined, where `cluster recover` finds it. Only that of a suspect drive is deleted, because the monitor
+        has checked that the other drives hold all of its data, and the new copy may need the space.
 
         A crash during this call is safe. It leaves either a drive without a catalog, which is reinitialized again, or a drive
         that the control store does not know, which is treated as new. Raises `DriveUnavailable`.

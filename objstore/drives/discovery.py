@@ -23,9 +23,11 @@ from objstore.cluster.drive_records import (
     records_in,
     same_directory,
 )
+from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import DATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
+from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
 from objstore.drives.newer_files import newer_file
 from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
 from objstore.metadata.replicas.log import log_ends
@@ -39,7 +41,13 @@ from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
 
-__all__ = ["ControlCopy", "discover_directories", "missing_mount", "read_remote_control"]
+__all__ = [
+    "ControlCopy",
+    "discover_directories",
+    "is_filesystem",
+    "missing_mount",
+    "read_remote_control",
+]
 
 NEIGHBOURS_MAX: Final = 1_000
 _MOUNTS: Final = Path("/proc/self/mountinfo")
@@ -57,6 +65,7 @@ class ControlCopy(NamedTuple):
     records: Mapping[DriveId, DriveRecord]
     runs: Runs
     cluster: str = ""
+    addresses: Mapping[NodeId, str] = {}
 
 
 class _Drive(NamedTuple):
@@ -73,15 +82,26 @@ def discover_directories(
     remote: ControlCopy | None = None,
     *,
     own: NodeId = NO_NODE,
+    store: str = "",
     is_shared: bool = False,
 ) -> tuple[list[DirectoryProbe], RecordedLayout | None]:
     """Inspect each data directory, and read the recorded drive layout from the newest control store copy among them.
 
-    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`. This call blocks.
+    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`. `store` defaults to
+    the store of most drives. A disk of another store or node, or a second copy of a drive, is reported as unusable. Blocks.
     """
-    drives = {directory: _inspect(directory, is_shared=is_shared) for directory in directories}
+    labels = read_labels(directories)
+    store = store or main_store(labels)
+    strays: dict[Path, str] = {}
+    if any(label.store == store for label in labels.values()):  # Otherwise the plan refuses them.
+        known = ({}, {}) if remote is None else (remote.records, remote.addresses)
+        causes = {at: misplacement(label, store, own, *known) for at, label in labels.items()}
+        strays = {at: cause for at, cause in causes.items() if cause}
+    drives = {at: _inspect(at, is_shared=is_shared) for at in directories if at not in strays}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
     newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
+    strays = copies_among(labels, {} if newest is None else newest.records) | strays
+    drives |= {at: _Drive(None, cause, None) for at, cause in strays.items()}
     node = own or _local_node(drives, newest)
     records = {} if newest is None else _served_by(node, newest.records)
     neighbours = (
@@ -92,16 +112,18 @@ def discover_directories(
     probes = [_probe(directory, drives, records, neighbours) for directory in directories]
     if newest is None:
         return probes, None
+    local = (at for at in directories if at not in strays)
     return probes, RecordedLayout(
         node=node,
         is_replicated=newest.is_replicated,
         members={drive: record.path for drive, record in records.items()},
         control=newest.control,
-        groups=_voter_sets(directories) if newest.is_replicated and remote is None else frozenset(),
+        groups=_voter_sets(local) if newest.is_replicated and remote is None else frozenset(),
         is_complete=newest.is_complete,
         run=newest.runs.last,
         runs=newest.runs.of_drives,
         cluster=newest.cluster,
+        is_partial=remote is not None,
     )
 
 
@@ -192,6 +214,7 @@ async def read_remote_control(control: ControlStore) -> ControlCopy:
         control=frozenset(),
         records=records_in(await control.list(DRIVES)),
         runs=Runs() if runs is None else msgspec.json.decode(runs.value, type=Runs),
+        addresses={node: record.address for node, record in (await list_nodes(control)).items()},
     )
 
 
@@ -241,14 +264,15 @@ def _probe(
         served = [record for record in records.values() if record.path == path]
         is_prepared = not drive.cause and (
             any(same_directory(directory, r.device, r.inode) for r in served)
-            or _is_filesystem(real)
+            or is_filesystem(directory)
         )
         claims = (
             f"{at} belongs to a store that has a drive at this path"
             for at, (_, paths) in neighbours.items()
             if path in paths
         )
-        hint = next(claims, "") or ("" if is_prepared else missing_mount(directory, drives))
+        is_clear = is_prepared or drive.cause
+        hint = next(claims, "") or ("" if is_clear else missing_mount(directory, drives))
         return DirectoryProbe(
             path=path,
             real=real,
@@ -312,7 +336,7 @@ def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[
     for parent in {directory.parent for directory in named}:
         with suppress(OSError):
             for path in islice(parent.iterdir(), NEIGHBOURS_MAX):
-                if path not in named and (path / IDENTITY_NAME).exists():
+                if path not in named and _exists(path / IDENTITY_NAME):
                     found[path] = _claims(path)
     return found
 
@@ -345,9 +369,9 @@ def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FS
     """
     folder = Path(os.path.realpath(directory))
     for point in _points(wanted):
-        if point in (folder, *folder.parents) and not point.is_mount():
+        if point in (folder, *folder.parents) and not os.path.ismount(point):
             return f"nothing is mounted at {point}, although {wanted} lists it"
-    while not folder.exists():
+    while not _exists(folder):
         folder = folder.parent
     mounts = {_mount_above(Path(os.path.realpath(other))) for other in others}
     beside = [mount for mount in sorted(mounts) if mount.parent == folder.parent != mount]
@@ -368,9 +392,7 @@ def _points(table: Path) -> Iterator[Path]:
 
 
 def _mount_above(path: Path) -> Path:
-    return next(
-        folder for folder in (path, *path.parents) if folder.is_mount() or folder == folder.parent
-    )
+    return next(folder for folder in (path, *path.parents) if os.path.ismount(folder))
 
 
 def _is_empty(path: Path) -> bool:
@@ -380,7 +402,7 @@ def _is_empty(path: Path) -> bool:
         return False
 
 
-def _is_filesystem(path: str) -> bool:
+def is_filesystem(directory: Path) -> bool:
     """Return whether the root of a filesystem is mounted at this path.
 
     Startup uses this to tell a new, empty drive from a mount point whose drive is not mounted.
@@ -389,4 +411,5 @@ def _is_filesystem(path: str) -> bool:
         lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
     except OSError:
         return False
-    return any(line.split()[3:5] == ["/", path.replace(" ", "\\040")] for line in lines)
+    point = os.path.realpath(directory).replace(" ", "\\040")
+    return any(line.split()[3:5] == ["/", point] for line in lines)

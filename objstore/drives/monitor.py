@@ -4,13 +4,14 @@ Each data directory is probed twice a second on its own thread, so a hung drive 
 fault takes the whole drive out of service immediately: its shards, its catalog and its copy of the control store.
 
 - Healthy: in service. A drive that was only offline returns with the same ID.
-- Wiped (the same directory, but blank): formatted as a new drive that takes the old one's place in the rings. Its catalog
-  replicas are copied from the other drives, and its shards are rebuilt.
+- Wiped (the same directory, but blank) or replaced (a new, empty filesystem): formatted as a new drive that takes the old one's
+  place in the rings. Its catalog replicas are copied from the other drives, and its shards are rebuilt.
+- Another offline drive of this node: the two exchange their paths.
 - Catalog lost or corrupt, including corruption that a lookup runs into: reinitialized, which gives the drive a new ID but keeps
   its shards. The catalog is quarantined, and the drive then recovers as after a wipe.
 - Filesystem failed: offline until it is remounted, or is writable after a delay (`failed_mount`). It may have lost writes, so it
   is then also reinitialized.
-- Anything else (missing, another directory, partly deleted): offline until that changes.
+- Anything else (missing, unmounted, a disk of another node, partly deleted): offline and untouched until that changes.
 
 A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, it is kept, and it serves
 requests while its drive is online.
@@ -38,7 +39,9 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import same_directory
 from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
+from objstore.drives.labels import DriveLabel, misplacement, read_labels
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.machine import ThreadPool
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
@@ -91,6 +94,7 @@ STALLED_S: Final = 1.0
 GUARD_EVERY_S: Final = 0.2
 PROBE_NAME: Final = "objstore-probe"
 PROBE_EVERY_S: Final = 10.0
+_OTHER_DRIVE: Final = "it holds another drive of this node: restart the node to use it"
 _log = structlog.get_logger("objstore.drives")
 
 
@@ -114,6 +118,8 @@ class _Health(NamedTuple):
     lacks_room: bool = False
     is_near_reserve: bool = False
     """Whether the drive's free space is only slightly above its free-space reserve."""
+    stranger: DriveLabel | None = None
+    """The drive that is in the directory instead of the expected one."""
 
 
 _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
@@ -210,6 +216,8 @@ class DriveMonitor:
                     await self._watch_in_service(data_dir, health.state)
                 elif health.state in _FAILED:
                     data_dir.is_suspect = True
+                elif health.stranger is not None:
+                    await self._try(data_dir, partial(self._identify, health.stranger))
                 elif (step := await self._recovery_step(data_dir, health.state, count)) is not None:
                     await self._try(data_dir, step)
                 await self._record_suspect(data_dir)
@@ -232,6 +240,10 @@ class DriveMonitor:
         try:
             if state in {DriveState.BLANK, DriveState.NO_CATALOG}:
                 return _Health(state, changed_ns=_last_change(data_dir.directory))
+            if state in {DriveState.ANOTHER, DriveState.DAMAGED}:
+                return _Health(
+                    state, stranger=next(iter(read_labels([data_dir.directory]).values()), None)
+                )
             if state is DriveState.FINE:
                 usage = usage_of(data_dir.directory, self._dirs.reserve_bytes)
                 left_bytes = usage.free_bytes - usage.reserve_bytes - growth_bytes
@@ -323,9 +335,30 @@ class DriveMonitor:
         else:
             self._logged.pop(data_dir.path, None)
 
-    async def _reformat(self, data_dir: DataDirectory) -> None:
+    async def _identify(self, found: DriveLabel, data_dir: DataDirectory) -> None:
+        """Follow an offline drive of this node to its new path. For any other disk, raise an error that says where it belongs."""
+        dirs = self._dirs
+        moved = next((each for each in dirs.listed if each.drive_id == found.drive), None)
+        if moved is not None and moved.drive is None:
+            if await asyncio.to_thread(check_directory, moved) is not DriveState.FINE:
+                data_dir.directory, moved.directory = moved.directory, data_dir.directory
+                data_dir.cause = DriveState.MISSING.value
+                await dirs.record(self._control, data_dir)
+            return
+        known = await read_remote_control(self._control)
+        cause = misplacement(found, dirs.cluster_id, dirs.node_id, known.records, known.addresses)
+        if moved is not None:
+            cause = f"it holds a copy of the drive in {moved.path}: empty it to use it"
+        raise DriveUnavailable(cause or _OTHER_DRIVE)
+
+    def _format_blank(self, data_dir: DataDirectory) -> None:
+        if (state := check_directory(data_dir)) is not DriveState.BLANK:
+            raise DriveUnavailable(state.value)  # It changed during the wait for the recovery lock.
         data_dir.replaces = data_dir.replaces or data_dir.drive_id
-        await shielded(asyncio.to_thread(self._dirs.format, data_dir))
+        self._dirs.format(data_dir)
+
+    async def _reformat(self, data_dir: DataDirectory) -> None:
+        await shielded(asyncio.to_thread(self._format_blank, data_dir))
         await self._admit(data_dir, instead_of=data_dir.replaces)
 
     async def _reinitialize(self, data_dir: DataDirectory) -> None:
@@ -348,6 +381,8 @@ class DriveMonitor:
         *,
         is_needed: bool = False,
     ) -> None:
+        if (state := check_directory(data_dir)) not in {DriveState.FINE, DriveState.NO_CATALOG}:
+            raise DriveUnavailable(state.value)  # It changed during the redundancy check.
         verify_writable(data_dir, is_needed=is_needed)
         step(data_dir)
 
@@ -439,6 +474,8 @@ def _state(data_dir: DataDirectory) -> DriveState:
         return DriveState.MISSING
     is_same = same_directory(directory, data_dir.device, data_dir.inode)
     identity = read_identity(directory, is_shared=data_dir.is_shared)
+    if identity is None and data_dir.drive is None and is_filesystem(directory):
+        return DriveState.BLANK
     if not is_same and (data_dir.drive is not None or identity is None):
         # Without an identity file, this is probably a missing mount. With the file, an offline drive may have been remounted.
         return DriveState.ANOTHER

@@ -10,6 +10,7 @@ present, startup fails with an error that gives the cause and the operator's nex
     empty, and the root of a mounted filesystem         as after a wipe: this is how a dead drive is replaced at its mount point
     empty, at a path that the store does not know       format a new drive; it replaces a missing, unconfigured one, or is added
     a stale copy of a drive, or a replaced drive        check its shards, but never trust its catalog
+    another node's or store's disk, or a second copy    keep it offline and untouched; refuse it at a path that is not known
 
 With an unreplicated catalog, startup needs the directory that holds it. With a replicated catalog, it needs a majority of the
 drives of every partition, so a store with three directories can start with any two, but not with one.
@@ -48,6 +49,7 @@ REPLICATED_MIN: Final = 3
 
 
 _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
+_OUTDATED = "it is an outdated copy of the drive, and is rebuilt once the other replicas hold all of its catalog"
 
 
 class Freshness(Enum):
@@ -122,6 +124,8 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     """For each drive, the run number (a counter of server starts) of the last start that used it."""
     cluster: str = ""
     """ID of the cluster that the store has joined; empty for a standalone store."""
+    is_partial: bool = False
+    """Whether other nodes hold replicas too, so that startup cannot check the majorities."""
 
 
 class Action(Enum):
@@ -130,7 +134,7 @@ class Action(Enum):
     OPEN = "open"
     FORMAT = "format"
     REINITIALIZE = "reinitialize"
-    """Give the drive a new ID and keep its shards, but discard its catalog, which cannot be trusted."""
+    """Give the drive a new ID and keep its shards, but quarantine its catalog, which cannot be trusted."""
     OFFLINE = "offline"
 
 
@@ -229,10 +233,7 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the most frequent of the node IDs found on a node's drives, or the first of them in a tie.
-
-    The most frequent ID is used so that a drive moved here from another node cannot change this node's ID.
-    """
+    """Return the most frequent of the node IDs found on a node's drives, or the first of them in a tie."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
@@ -433,12 +434,13 @@ def _missing_at(
 def _plan_member(
     s: DirectoryProbe, probes: Sequence[DirectoryProbe], known: RecordedLayout
 ) -> DirectoryPlan:
-    action = (
-        Action.OPEN if _freshness(s, probes, known) is Freshness.CURRENT else Action.REINITIALIZE
-    )
-    if s.cause:
+    is_current = _freshness(s, probes, known) is Freshness.CURRENT
+    action = Action.OPEN if is_current else Action.REINITIALIZE
+    # In a cluster, only the drive monitor can check that an outdated catalog is not the last one.
+    cause = s.cause or (_OUTDATED if known.is_partial and not is_current else "")
+    if cause:
         action = Action.OFFLINE
-    return DirectoryPlan(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=s.cause)
+    return DirectoryPlan(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=cause)
 
 
 def _freshness(

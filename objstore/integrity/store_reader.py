@@ -24,6 +24,7 @@ from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import require_readable
+from objstore.drives.labels import of_main_store
 from objstore.integrity.remedies import version_name
 from objstore.integrity.scrub.findings import SUPERSEDED, UNRECOVERABLE, decode_findings, history_of
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -88,7 +89,7 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
     """
     newest: tuple[int, int] = (-1, 0)
     found: StoreLayout | None = None
-    for directory in directories:
+    for directory in of_main_store(directories):
         with suppress(OSError):  # a failed disk
             require_readable([directory])
         path = directory / CONTROL_FILE_NAME

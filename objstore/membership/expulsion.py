@@ -8,6 +8,7 @@ that learns of this stops, and leaves a marker so that it cannot start later whi
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import Final
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.peers.peers import Peers
 from objstore.drives.control_mirror import FOLDER
+from objstore.drives.labels import read_labels
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
@@ -34,7 +36,7 @@ class Expulsion:
     def __init__(self, peers: Peers, node_id: NodeId, directories: Sequence[Path]) -> None:
         self._peers = peers
         self._node_id = node_id
-        self._markers = [directory / FOLDER / "expelled" for directory in directories[:1]]
+        self._directories = directories
         self._control: ControlStore | None = None
 
     async def follow(self, control: ControlStore) -> None:
@@ -67,15 +69,19 @@ class Expulsion:
             await asyncio.sleep(until_tick(_POLL_S))
             await self.check()
 
+    def _markers(self) -> list[Path]:
+        """Return the marker's path on each drive of this node, which excludes bare mount points and other nodes' disks."""
+        labels = read_labels(self._directories).items()
+        return [at / FOLDER / "expelled" for at, label in labels if label.node == self._node_id]
+
     def _mark(self) -> None:
-        for marker in self._markers:
+        for marker in self._markers():
             with suppress(OSError):  # The node stops in any case.
+                marker.parent.mkdir(mode=0o700, exist_ok=True)
                 replace_file(marker.absolute(), b"")
 
     def _is_marked(self) -> bool:
-        with suppress(OSError):
-            return any(marker.exists() for marker in self._markers)
-        return False
+        return any(os.access(marker, os.F_OK) for marker in self._markers())
 
 
 @asynccontextmanager

@@ -9,15 +9,20 @@ records, and its drives are rebuilt from the other nodes.
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import apsw
 import msgspec
 from msgspec.structs import replace
 
+from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in
@@ -27,25 +32,28 @@ from objstore.cluster.nodes import (
     REMOVED,
     STORAGE,
     NodeRecord,
+    decode_node,
     list_nodes,
     record_node,
     record_role,
 )
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings, Settings
+from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories, missing_mount, read_remote_control
 from objstore.drives.file_limit import drive_settings
-from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide, most_common_node
+from objstore.drives.labels import of_main_store, read_labels
+from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide
 from objstore.membership.gateways import register_gateway
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.model.errors import DriveUnavailable
+from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
-from objstore.storage.layout import read_identity
-from objstore.storage.node_mark import read_node
+from objstore.storage.layout import CLUSTER_SECRET_NAME
+from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.system import System
 
 __all__ = [
@@ -56,6 +64,7 @@ __all__ = [
     "owner_of",
     "record_address",
     "record_gateway",
+    "secret_file",
 ]
 
 _ENOUGH_NODES = 3
@@ -71,24 +80,62 @@ class DriveOwner(NamedTuple):
     node: NodeId = NodeId("")
 
 
-def owner_of(directories: Sequence[Path]) -> DriveOwner:
-    """Read the store and node IDs from the directories. Blocks."""
-    found = []
-    for directory in directories:
-        with suppress(DriveUnavailable):
-            identity = read_identity(directory)
-            if identity is not None:
-                found.append(
-                    DriveOwner(identity.cluster_id, read_node(directory, identity.cluster_id))
-                )
-    store = next((owner.store for owner in found), "")
-    return DriveOwner(store, most_common_node(owner.node for owner in found))
+def owner_of(directories: Sequence[Path], address: str = "") -> DriveOwner:
+    """Decide from the labels of the drives which node runs at the peer `address`. Raises `StartupError`. Blocks.
+
+    It is the node that is recorded at this address, if one of its drives is here. Otherwise it is a node that has changed its
+    address. That needs most of its drives, unless there is no sign of another node: no two machines may take the same ID.
+    """
+    labels = read_labels(directories)
+    marked = sorted((one for one in labels.values() if one.node), key=lambda one: -one.mark.run)
+    if not marked:
+        return DriveOwner(next((label.store for label in labels.values()), ""))
+    (owner, count), *others = Counter(
+        DriveOwner(one.store, one.node) for one in marked
+    ).most_common()
+    expected = next(len(one.mark.directories) for one in marked if one.node == owner.node)
+    has_most = 2 * count > expected and all(count > other for _, other in others)
+    if has_most and not others:
+        return owner
+    here = {DriveOwner(one.store, n) for at, one in labels.items() for n in _nodes_at(address, at)}
+    if found := next((each for each in (owner, *dict(others)) if each in here), None):
+        return found
+    if has_most or not (others or here):
+        return owner
+    raise StartupError(
+        f"the disks do not show which node runs at {address}",
+        *(f"{at}: a drive of node {one.node} of store {one.store}" for at, one in labels.items()),
+        next_step="put each disk back into its node; `objstore-node cluster status` on another node lists the nodes",
+    )
+
+
+def _nodes_at(address: str, directory: Path) -> list[NodeId]:
+    """Return the nodes at an address, according to a drive's etcd mirror. SQLite writes even to read, so this reads a copy."""
+    with suppress(ObjstoreError, apsw.Error, OSError), closing(ScratchFolder()) as scratch:
+        for file in (directory / FOLDER).glob(f"{CONTROL_FILE_NAME}*"):
+            shutil.copy(file, scratch.path)
+        with closing(ControlReader(scratch.path / CONTROL_FILE_NAME)) as reader:
+            records = map(decode_node, reader.list(NODES, after="", limit=0))
+            return [record.node_id for record in records if record.address == address]
+    return []
+
+
+def secret_file(directories: Sequence[Path], address: str) -> Path:
+    """Return the file for a derived cluster secret: on one of the node's own drives, or else in a blank directory. Blocks."""
+    owner, labels = owner_of(directories, address), read_labels(directories)
+    own = [at for at, label in labels.items() if label[:2] == owner and os.access(at, os.W_OK)]
+    usable = own or [at for at in directories if at in labels or not missing_mount(at, directories)]
+    if not usable:
+        raise StartupError(missing_mount(directories[0], directories), next_step="mount the drives")
+    files = [directory / CLUSTER_SECRET_NAME for directory in usable]
+    return next((file for file in files if os.access(file, os.R_OK)), files[0])
 
 
 def had_catalog_replica(directories: Sequence[Path]) -> bool:
     """Return whether the directories hold a cluster's catalog replica, which forbids bootstrapping another cluster. Blocks."""
-    has_own = any((directory / CONTROL_FILE_NAME).exists() for directory in directories)
-    return not has_own and any((each / CATALOG_FILE_NAME).exists() for each in directories)
+    directories = of_main_store(directories)
+    has_own = any(os.access(each / CONTROL_FILE_NAME, os.F_OK) for each in directories)
+    return not has_own and any(os.access(each / CATALOG_FILE_NAME, os.F_OK) for each in directories)
 
 
 async def open_local_drives(
@@ -116,7 +163,11 @@ async def open_local_drives(
     known = known._replace(records={**known.records, **inherited})
     seen, known_here = await asyncio.to_thread(
         lambda: discover_directories(
-            directories, known, own=owner.node, is_shared=settings.storage.bucket_directories
+            directories,
+            known,
+            own=owner.node,
+            store=owner.store,
+            is_shared=settings.storage.bucket_directories,
         )
     )
     if inherited and not any(probe.drive for probe in seen):

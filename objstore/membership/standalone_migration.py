@@ -11,6 +11,7 @@ and a standalone start is rejected.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -32,6 +33,7 @@ from objstore.drives.control_store import open_control
 from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories
 from objstore.drives.file_limit import drive_settings
+from objstore.drives.labels import of_main_store
 from objstore.drives.startup_plan import StartupPlan, decide
 from objstore.membership.local_replicas import STORES
 from objstore.metadata.nodes.bootstrap import FOUNDED
@@ -144,7 +146,8 @@ async def standalone_store(
 
 def _is_there(directories: Sequence[Path]) -> bool:
     """Return whether the directories hold a standalone control store. A leftover of a finished migration does not count."""
-    has_own = any((directory / CONTROL_FILE_NAME).exists() for directory in directories)
+    directories = of_main_store(directories)
+    has_own = any(os.access(directory / CONTROL_FILE_NAME, os.F_OK) for directory in directories)
     return has_own and not any(map(cluster_known_in, directories))
 
 

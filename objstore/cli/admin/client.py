@@ -31,6 +31,7 @@ from objstore.config.root_keys import RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
+from objstore.drives.labels import of_main_store
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
@@ -89,7 +90,8 @@ async def administration(
     """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
     flags = {"dirs": tuple(dirs)} if dirs else {}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
-    keys = None if profile is not None else stored_root_keys(settings.access, settings.storage.dirs)
+    own = of_main_store(settings.storage.dirs)
+    keys = None if profile is not None else stored_root_keys(settings.access, own)
     if keys is None and profile is None:
         access = replace(settings.access, **MinioVariables(os.environ).root_keys())
         settings, keys = replace(settings, access=access), stored_root_keys(access, ())

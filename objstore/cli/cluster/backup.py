@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,10 +17,12 @@ from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.drives.control_mirror import FOLDER
+from objstore.drives.discovery import missing_mount
 from objstore.membership.control_backup import SavedControl, decode_saved, restored_content
 from objstore.membership.recovery import fetch_saved
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
+from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.publish import replace_file
 
 __all__ = [
@@ -51,7 +54,7 @@ def save_control(
 def restore_copy(file: Path, directory: Path) -> SavedControl:
     """Restore a node's local mirror of etcd from the backup `file`. Raises `StartupError`.
 
-    `directory` is the node's first data directory. The node must be stopped.
+    `directory` is any data directory of the node. The node must be stopped.
     """
     try:
         saved = decode_saved(file.read_bytes())
@@ -64,8 +67,10 @@ def restore_copy(file: Path, directory: Path) -> SavedControl:
         ) from error
     if not directory.is_dir():
         raise StartupError(
-            f"{directory} is not a directory", next_step="pass the node's first data directory"
+            f"{directory} is not a directory", next_step="pass a data directory of the node"
         )
+    if not os.access(directory / IDENTITY_NAME, os.F_OK) and (hint := missing_mount(directory, ())):
+        raise StartupError(f"{directory} is empty, but {hint}", next_step="mount its drive")
     path = directory / FOLDER / CONTROL_FILE_NAME
     path.parent.mkdir(mode=0o700, exist_ok=True)
     _check_replaceable(path, saved)
@@ -106,7 +111,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
     if cluster is not None and cluster.value.decode() != saved.cluster:
         raise StartupError(
             f"{path.parent} belongs to cluster {cluster.value.decode()}, but the backup is from cluster {saved.cluster}",
-            next_step="pass the first data directory of a node of the backup's cluster",
+            next_step="pass a data directory of a node of the backup's cluster",
         )
     own = 0 if recoveries is None else int(recoveries.value), revision
     if cluster is not None and own >= saved.position:

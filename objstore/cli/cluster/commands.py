@@ -167,7 +167,7 @@ Examples:
 """
 _HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
 
-Stop the node first; DIR is its first directory. Then start all nodes and run `cluster recover`, which rebuilds etcd from the
+Stop the node first; DIR is any of its directories. Then start all nodes and run `cluster recover`, which rebuilds etcd from the
 mirror. Changes made after the backup are lost. A mirror that is at least as recent as FILE is not replaced.
 
 To restore a backup from `objstore-node backup`, use `objstore-node restore`.

@@ -60,7 +60,7 @@ async def join_cluster_node(
     stack, clock, metrics, readiness, _ = process
     cluster, paths = settings.cluster, settings.storage.dirs
     async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
-        marked = await asyncio.to_thread(owner_of, paths)
+        marked = await asyncio.to_thread(owner_of, paths, own_node(cluster))
         new_id = NodeId(os.urandom(8).hex()) if paths else name_without_disks(own_node(cluster))
         node_id = marked.node or new_id
         if standalone is not None:

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import structlog
@@ -41,7 +42,7 @@ from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.channel import ChannelReceiver
 from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
-from objstore.server.workers.drive_updates import SET_DIRECTORIES
+from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.propagation import propagate_through_main
@@ -138,7 +139,8 @@ async def _open(
         stores = await open_cluster_stores(process, assignment, assignment.place, context)
     reports = DamageReports(context.main)
     await process.start(reports.send)
-    ids = await new_ids(stores.settings.storage.dirs, process.clock)
+    listed = await GET_DIRECTORIES.call(context.main, None)
+    ids = await new_ids([Path(each.directory) for each in listed if not each.cause], process.clock)
     path = await open_request_path(
         process,
         stores,

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["read_if_present", "remove", "stat_present", "wipe"]
+__all__ = ["fingerprint", "read_if_present", "remove", "stat_present", "swap", "wipe"]
 
 
 def read_if_present(path: Path) -> bytes | None:
@@ -48,3 +48,16 @@ def wipe(directory: Path) -> None:
     order = {"objstore-drive.json": 0, "catalog.sqlite": 2}
     for path in sorted(directory.iterdir(), key=lambda path: order.get(path.name, 1)):
         remove(path)
+
+
+def swap(one: Path, other: Path) -> None:
+    """Exchange two directories, as if two disks had changed their slots."""
+    parked = one.rename(one.with_name(f"{one.name}.parked"))
+    other.rename(one)
+    parked.rename(other)
+
+
+def fingerprint(directory: Path) -> dict[str, tuple[int, int]]:
+    """Return the size and modification time of everything in a directory."""
+    found = ((path, path.stat()) for path in directory.rglob("*"))
+    return {str(at.relative_to(directory)): (one.st_size, one.st_mtime_ns) for at, one in found}

@@ -21,7 +21,7 @@ from objstore.storage.store_mark import StoreMark, write_mark
 def mounts(monkeypatch):
     """The set of paths that count as mount points."""
     points = {Path("/")}
-    monkeypatch.setattr(Path, "is_mount", lambda path: path in points)
+    monkeypatch.setattr("os.path.ismount", lambda path: Path(path) in points)
     return points
 
 
@@ -95,7 +95,7 @@ def test_empty_directory_is_reported_as_a_missing_mount_if_a_neighboring_drive_r
     format_drive(old, DriveIdentity("store", drive, Instant(1)))
     directories = (str(old), str(wiped))
     write_mark(old, StoreMark(drive, run=1, is_closed=True, directories=directories))
-    monkeypatch.setattr(discovery, "_is_filesystem", lambda _path: True)
+    monkeypatch.setattr(discovery, "is_filesystem", lambda _path: True)
     [seen], _ = discover_directories([wiped])
     assert seen.is_prepared
     assert f"{old} belongs to a store" in seen.missing_mount_hint

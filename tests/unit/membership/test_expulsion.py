@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.cluster.control.store import Item
-from objstore.drives.control_mirror import FOLDER
 from objstore.membership.expulsion import EXPELLED, enforce_expulsion
 from objstore.model.startup import StartupError
+from objstore.storage import DriveIdentity, format_drive
+from objstore.storage.node_mark import write_node
 
 
 def peers():
@@ -31,13 +32,17 @@ def test_only_the_listed_nodes_are_expelled():
 
 
 def test_a_running_node_stops_when_a_peer_expels_it_and_remembers_that(tmp_path):
-    (tmp_path / FOLDER).mkdir()
+    bare, drive = tmp_path / "bare", tmp_path / "drive"
+    bare.mkdir()
+    format_drive(drive, DriveIdentity("store", "drive", 0))
+    write_node(drive, "store", "lost")
 
     async def run(*, is_told):
-        async with enforce_expulsion(known := peers(), "lost", [tmp_path]):
+        async with enforce_expulsion(known := peers(), "lost", [bare, drive]):
             known.others[0].expels = is_told
             await asyncio.sleep(60)
 
     for is_told in (True, False):
         with pytest.raises(StartupError, match="declared this node lost"):
             asyncio.run(run(is_told=is_told))
+    assert not any(bare.iterdir())

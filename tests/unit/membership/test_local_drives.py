@@ -17,6 +17,7 @@ from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, list_nodes, record_node
 from objstore.config.settings import build_settings
 from objstore.drives.cluster_drives import DIRECTORIES, register_drives
+from objstore.drives.control_mirror import FOLDER
 from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
 from objstore.membership.local_drives import (
     DriveOwner,
@@ -26,6 +27,7 @@ from objstore.membership.local_drives import (
     owner_of,
     record_address,
     record_gateway,
+    secret_file,
 )
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
@@ -33,6 +35,7 @@ from objstore.model.startup import StartupError
 from objstore.storage.system import SYSTEM
 from objstore.tasks import background
 from tests.kit.fakes.router_client import RouterClient, router_with
+from tests.kit.machines.files import fingerprint, swap
 from tests.unit.membership.conftest import add_node
 
 STORE = "5" * 32
@@ -85,7 +88,8 @@ class Start:
     @asynccontextmanager
     async def opened(self, *, store=STORE):
         """Open the directories for the length of a block."""
-        name = owner_of(self.settings.storage.dirs).node or NodeId(self.new_name)
+        marked = owner_of(self.settings.storage.dirs, self.settings.cluster.peer_address)
+        name = marked.node or NodeId(self.new_name)
         owner = DriveOwner(store, name)
         sites = await open_local_drives(
             self.settings, SystemClock(), SYSTEM, control=self.control, owner=owner
@@ -281,5 +285,84 @@ def test_drives_are_told_to_nodes_of_the_same_store_alone(settings) -> None:
             peer = RouterClient(router_with(register_drives, sites))
             for store, count in ((STORE, 2), ("6" * 32, 0)):
                 assert len(await DIRECTORIES.call(peer, store)) == count
+
+    serve(settings, scenario)
+
+
+def two_nodes(settings, drives, scenario):
+    """Play a scenario with the stopped nodes `a` and `b`. Each has an etcd mirror on its first drive."""
+    base = settings.storage.dirs[0].parent
+
+    def start_of(name, control):
+        given = {"peer_address": f"{name}:1", "join": ("a", "b"), "cluster_secret_file": base / "k"}
+        dirs = tuple(base / f"{name}{number}" for number in range(drives))
+        start = Start(build_settings(given | {"dirs": dirs}), control)
+        start.new_name = name
+        return start
+
+    async def play(start):
+        nodes = [start_of(name, start.control) for name in "ab"]
+        slots = [(await node.run())[0] for node in nodes]
+        for name in "ab":
+            (folder := base / f"{name}0" / FOLDER).mkdir()
+            async with SqliteControlStore.open(folder / CONTROL_FILE_NAME) as mirror:
+                for item in await start.control.list(NODES):
+                    await mirror.put(item.key, item.value)
+        await scenario(base, nodes, slots)
+
+    serve(settings, play)
+
+
+@pytest.mark.parametrize(
+    ("drives", "swapped"), [(2, [0]), (2, [1]), (4, [0]), (4, [0, 1]), (4, [1, 2, 3])], ids=str
+)
+def test_disks_of_another_node_stay_untouched_until_they_are_back(settings, drives, swapped):
+    async def scenario(base, nodes, slots):
+        pairs = [(base / f"a{number}", base / f"b{number}") for number in swapped]
+        for pair in pairs:
+            swap(*pair)
+        before = [fingerprint(at) for pair in pairs for at in pair]
+        for node, (name, other) in zip(nodes, ("ab", "ba"), strict=True):
+            _, node_id, offline = await node.run()
+            assert node_id == name
+            assert offline == {
+                f"{base}/{name}{n}": f"it holds the drive of node {other}:1 at {base}/{other}{n}: move the disk there"
+                for n in swapped
+            }
+            file = secret_file(node.settings.storage.dirs, f"{name}:1")
+            assert str(file.parent) not in offline
+        assert [fingerprint(at) for pair in pairs for at in pair] == before
+        for pair in pairs:
+            swap(*pair)
+        assert [await node.run() for node in nodes] == [(slots[0], "a", {}), (slots[1], "b", {})]
+
+    two_nodes(settings, drives, scenario)
+
+
+def test_all_disks_of_a_node_take_it_to_another_address_but_a_few_do_not(settings):
+    async def scenario(base, nodes, slots):
+        swap(base / "a0", base / "b0")
+        (base / "a1").rename(base / "unmounted")
+        with pytest.raises(StartupError, match="do not show which node runs at a:1"):
+            await nodes[0].run()
+        (base / "b1").rename(base / "a1")
+        assert await nodes[0].run() == (slots[1], "b", {})
+
+    two_nodes(settings, 2, scenario)
+
+
+def test_an_outdated_copy_keeps_its_catalog_until_the_monitor_has_checked_the_others(settings):
+    async def scenario(start):
+        first = await start.run()
+        drive = settings.storage.dirs[0]
+        copy = shutil.copytree(drive, drive.with_name("copy"))
+        (copy / CATALOG_FILE_NAME).write_bytes(b"perhaps the last one")
+        await start.run()
+        swap(drive, copy)
+        slots, _, offline = await start.run()
+        assert (slots, "outdated copy" in offline[str(drive)]) == (first[0], True)
+        assert (drive / CATALOG_FILE_NAME).exists()
+        swap(drive, copy)
+        assert await start.run() == first
 
     serve(settings, scenario)
