@@ -9,7 +9,14 @@ import pytest
 
 from objstore.model.limits import MIB
 from tests.kit.machines.cluster_steps import Workload
-from tests.kit.machines.coded_cluster import BUCKET, CODES, COPIES, CodedCluster, scheme_of
+from tests.kit.machines.coded_cluster import (
+    BUCKET,
+    CODES,
+    COPIES,
+    RELEASED_CODES,
+    CodedCluster,
+    scheme_of,
+)
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import CURRENT, extract_release
 from tests.kit.s3_twin.arena import quick_directory
@@ -53,11 +60,11 @@ def check_dry_run(cluster):
 def convert_with_kills(cluster, load):
     """Each node, and so the coordinator too, is killed once, after further objects have been converted."""
     load.begin("convert", set(map(str, cluster.nodes)))
-    left = len(cluster.unconverted(CODES[4]))
+    left = len(cluster.unconverted(RELEASED_CODES))
     assert cluster.tolerance(*CHOICE).returncode == 0
     for node in cluster.nodes:
         left = wait_until(
-            lambda: len(cluster.unconverted(CODES[4])),
+            lambda: len(cluster.unconverted(RELEASED_CODES)),
             cluster.log_tails,
             accept=lambda now, before=left: now < before or not now,
         )
@@ -84,7 +91,7 @@ def test_a_released_cluster_is_upgraded_and_converts_under_load_with_kills(etcd_
             load.play(convert_with_kills)
             cluster.operate("throttle", "100")
             cluster.operate("wait")
-        cluster.wait_until_whole(CODES[4])
+        cluster.wait_until_whole(RELEASED_CODES)
         cluster.kill(1)
         cluster.verify()
         cluster.revive(1)

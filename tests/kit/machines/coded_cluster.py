@@ -17,7 +17,16 @@ from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
 from tests.kit.machines.warm_server import NO_STALL_DETECTION
 from tests.kit.waiting import wait_until
 
-__all__ = ["BUCKET", "CODES", "COPIES", "CodedCluster", "Codes", "queued_repairs", "scheme_of"]
+__all__ = [
+    "BUCKET",
+    "CODES",
+    "COPIES",
+    "RELEASED_CODES",
+    "CodedCluster",
+    "Codes",
+    "queued_repairs",
+    "scheme_of",
+]
 
 BUCKET: Final = "coded"
 ATTEMPTS: Final = 5
@@ -41,20 +50,26 @@ class Codes(NamedTuple):
     large: str
     reduced_medium: str
     reduced_large: str
+    small: str = "1+2"
 
     def expected(self, size: int, *, is_reduced: bool = False) -> str | None:
         if size <= 16 * KIB:
             return None
         if size <= 128 * KIB:
-            return "1+1" if is_reduced else "1+2"
+            return "1+1" if is_reduced else self.small
         if size <= 512 * KIB:
             return self.reduced_medium if is_reduced else self.medium
         return self.reduced_large if is_reduced else self.large
 
 
 COPIES: Final = Codes("1+2", "1+2", "1+1", "2+1")
-CODES: Final = {3: Codes("1+2", "5+4", "1+1", "2+1"), 4: Codes("2+2", "8+4", "3+1", "3+1")}
+CODES: Final = {
+    3: Codes("4+4", "5+4", "1+1", "2+1", small="2+4"),
+    4: Codes("4+4", "8+4", "3+1", "3+1", small="2+4"),
+}
 """The default, by the number of nodes with four drives."""
+RELEASED_CODES: Final = Codes("2+2", "8+4", "3+1", "3+1")
+"""Four nodes with drive tolerance 1."""
 
 
 def scheme_of(cluster: MixedCluster, bucket: str, key: str) -> str | None:
