@@ -382,7 +382,7 @@ def tell(what):
     ("count", "kind"),
     [
         *((count, Session) for count in ([3] if IMAGES < SEED_IMAGES else [2, 3, 4])),
-        extended(1, Session),
+        (1, Session),
         extended(1, SnapshotSession),
         extended(3, SnapshotSession),
     ],

@@ -5,8 +5,9 @@ test's parameter occurs once. With OBJSTORE_FAULT_SECONDS=1800 the cluster start
 faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and OBJSTORE_FAULTS=slow,broken
 selects faults.
 
-OBJSTORE_LAYOUT=4x4 or 3x4 gives that many nodes four drives each. Such a cluster starts on the current code, with its default
-erasure code. A drive fault then affects one of the node's drives, and in the end all fallback data must have been converted.
+The layouts 4x4 and 3x4, which OBJSTORE_LAYOUT selects, have that many nodes with four drives each. Such a cluster starts on the
+current code, with its default erasure code. A drive fault then affects one of the node's drives, and in the end all fallback data
+must have been converted.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from tests.tiers import extended
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
-NODES, DRIVES = map(int, os.environ.get("OBJSTORE_LAYOUT", "3x1").split("x"))
+LAYOUT = os.environ.get("OBJSTORE_LAYOUT", "")
 SIZE_MIB = 3072
 BUCKET = "faults"
 QUIET_S = 300.0
@@ -73,18 +74,20 @@ pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(900 + 2 * SECON
 
 
 @pytest.fixture
-def cluster(etcd_program, tmp_path):
+def cluster(etcd_program, tmp_path, layout):
     """Give machines with their drives, and a spare one."""
+    nodes, drives_count = map(int, layout.split("x"))
     require("machines")
     require("drives")
     (tmp_path / "sitecustomize.py").write_text(CHANGED)
     with (
-        Hosts(NODES + 1) as hosts,
-        LoopDrives(tmp_path, count=(NODES + 1) * DRIVES, size_mib=SIZE_MIB) as drives,
-        DocumentedCluster(hosts, tmp_path, drives.directories, founders=NODES) as cluster,
+        Hosts(nodes + 1) as hosts,
+        LoopDrives(tmp_path, count=(nodes + 1) * drives_count, size_mib=SIZE_MIB) as drives,
+        DocumentedCluster(hosts, tmp_path, drives.directories, founders=nodes) as cluster,
     ):
         cluster.drives, cluster.drive_choice = drives, random.Random(SEED)
-        for number in range(NODES + 1):
+        cluster.drives_count = drives_count
+        for number in range(nodes + 1):
             clock = tmp_path / f"ahead-{number}"
             clock.write_text("0")
             cluster.environment[number] |= {
@@ -141,7 +144,7 @@ def mistaken(cluster, victim, _):
 
 
 def drive_of(cluster, node):
-    return node * DRIVES + cluster.drive_choice.randrange(DRIVES)
+    return node * cluster.drives_count + cluster.drive_choice.randrange(cluster.drives_count)
 
 
 @contextmanager
@@ -204,13 +207,18 @@ def slow(cluster, victim, _):
 
 
 ALL_FAULTS = (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
-if DRIVES > 1:
+if LAYOUT and not LAYOUT.endswith("x1"):
     ALL_FAULTS += (swapped,)
 SELECTED = os.environ.get("OBJSTORE_FAULTS", "")
 RUNS = (
-    [SELECTED or ",".join(fault.__name__ for fault in ALL_FAULTS)]
-    if SELECTED or SECONDS or DRIVES > 1
-    else ["cut_off,stopped", extended("full,cut_off,stopped"), extended("broken,mistaken,parted")]
+    [(LAYOUT or "3x1", SELECTED or ",".join(fault.__name__ for fault in ALL_FAULTS))]
+    if SELECTED or SECONDS or LAYOUT
+    else [
+        ("3x1", "cut_off,stopped"),
+        ("4x4", "killed,broken"),
+        extended("3x1", "full,cut_off,stopped"),
+        extended("3x1", "broken,mistaken,parted"),
+    ]
 )
 
 
@@ -262,7 +270,7 @@ def write_to_all_drives(cluster, node):
 
 def wait_for_reaction(cluster, fault, victim, other):
     """Wait until the cluster has detected the fault, and has moved the partition leaders that the fault disables."""
-    if fault in (full, broken) and DRIVES > 1:  # The node keeps its other drives.
+    if fault in (full, broken) and cluster.drives_count > 1:  # The node keeps its other drives.
         write_to_all_drives(cluster, other)
         return
     if fault is full:
@@ -306,13 +314,13 @@ def fault_step(fault, chance):
     return step
 
 
-@pytest.mark.parametrize("names", RUNS)
+@pytest.mark.parametrize(("layout", "names"), RUNS)
 def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, tmp_path):
     """Every node agrees with what clients were told, and clients of the other nodes see no error."""
     chance, until = random.Random(SEED), time.monotonic() + SECONDS
     faults = [fault for fault in ALL_FAULTS if fault.__name__ in names.split(",")]
     steps, loads = [fault_step(fault, chance) for fault in faults], []
-    if SECONDS and DRIVES == 1:
+    if SECONDS and cluster.drives_count == 1:
         loads.append(
             start_and_upgrade(cluster, extract_release(tmp_path / "release", "d37f80e8"), pattern)
         )
@@ -329,7 +337,7 @@ def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, 
     for each in (*loads, load):
         each.verify()
     wait_until(lambda: cluster.ask("check"), accept=lambda done: done.returncode == 0, every_s=3)
-    if DRIVES > 1:
+    if cluster.drives_count > 1:
         wait_until(lambda: unconverted(cluster), accept=lambda left: not left, every_s=3)
         wait_until(lambda: not queued_repairs(cluster), cluster.log_tails, every_s=1)
     else:
@@ -345,7 +353,7 @@ def unconverted(cluster):
         for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
         for item in page.get("Contents", ())
         if (scheme := scheme_of(cluster, bucket, item["Key"]))
-        != CODES[NODES].expected(item["Size"])
+        != CODES[len(cluster.nodes)].expected(item["Size"])
     ]
 
 

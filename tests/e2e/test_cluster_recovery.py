@@ -13,7 +13,7 @@ from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = pytest.mark.system(long=True)
 
 
 @pytest.fixture
