@@ -30,7 +30,8 @@ _log = structlog.get_logger("objstore.cluster")
 class Admission:
     """The admission of this node."""
 
-    def __init__(self, control: ControlStore, node: NodeId, folder: Path) -> None:
+    def __init__(self, control: ControlStore, node: NodeId, address: str, folder: Path) -> None:
+        self._address = address
         self._control = control
         self._node = node
         self._marker = folder / "admission"
@@ -39,9 +40,13 @@ class Admission:
         """Return whether this node must register as `NEW`. Call before it registers."""
         nodes = await list_nodes(self._control)
         is_new = self._node not in nodes or not nodes[self._node].address
+        is_new &= all(
+            record.address != self._address for record in nodes.values()
+        )  # Not a replacement.
         is_small = sum(record.is_data_node for record in nodes.values()) < _SMALL_CLUSTER
         if not (is_new and is_small and await self._control.list(FOUNDED, limit=1)):
             return False
+        await aiofiles.os.makedirs(self._marker.parent, 0o700, exist_ok=True)
         await asyncio.to_thread(self._marker.touch)
         return True
 

@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import aiofiles.os
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
@@ -38,16 +37,19 @@ from objstore.config.control_address import (
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.admission import Admission
-from objstore.membership.control_directory import ControlDirectory, control_task
+from objstore.membership.control_directory import ControlDirectory, control_task, mirror_file
+from objstore.membership.control_location import ControlLocation
 from objstore.membership.control_repair import ControlRepair
 from objstore.membership.control_sync import PeerSync
 from objstore.membership.etcd_node import EtcdNode
+from objstore.membership.etcd_rebuild import EtcdRebuild
 from objstore.membership.recovery import Recovery
 from objstore.membership.removal import EtcdMembership, RemovedNodes
 from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
 from objstore.model.instant import Clock
 from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
+from objstore.storage.scratch_folder import ScratchFolder
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
@@ -80,7 +82,7 @@ class ClusterControl(NamedTuple):
 async def open_cluster_control(
     cluster: ClusterSettings,
     peers: Peers,
-    directory: Path,
+    location: ControlLocation,
     program: EtcdProgram | None,
     clock: Clock,
     *,
@@ -90,30 +92,30 @@ async def open_cluster_control(
 
     `had_part` means that the node has held catalog replicas. It then knows that a cluster exists, even if etcd is empty.
     """
-    folder = directory / FOLDER
-    with suppress(FileExistsError):
-        await aiofiles.os.mkdir(folder, 0o700)
-    node = EtcdNode(cluster, peers, folder, had_part=had_part)
+    node = EtcdNode(cluster, peers, had_part=had_part)
     async with AsyncExitStack() as stack:
-        named = parse_control(cluster.control)
-        member = None
-        if program is not None:
-            member = await stack.enter_async_context(control_task(node.run_member, program))
+        named, node.program = parse_control(cluster.control), program
+        await (await stack.enter_async_context(node.process)).end()  # `ControlDirectory` starts it.
         source = await stack.enter_async_context(
             EtcdControlStore(named or node.etcd(), jitter=random.Random())  # noqa: S311 - spreads retries
         )
+        temporary = None if location.mirror else await asyncio.to_thread(ScratchFolder)
+        directory = temporary.path if temporary else location.mirror or Path()
         control = await stack.enter_async_context(
             EtcdMirror(
-                folder / "control.sqlite",
+                await asyncio.to_thread(mirror_file, directory),
                 source,
                 jitter=random.Random(),  # noqa: S311 - the same
                 on_fatal=node.note_failure,
             )
         )
         node.control = control
-        if program is not None:
+        if program is not None and location.member is not None:
             node_id = NodeId(peers.roster.node_id)
-            node.admission = Admission(RetryingControlStore(control), node_id, folder)
+            node.admission = Admission(
+                RetryingControlStore(control), node_id, peers.address, location.member / FOLDER
+            )
+        if program is not None:
             await stack.enter_async_context(control_task(_wake_on_changes, control, node))
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         await stack.enter_async_context(control_task(removal.follow))
@@ -128,14 +130,20 @@ async def open_cluster_control(
         following = await stack.enter_async_context(control_task(sync.run))
         health = ControlHealth(control, repair, source.check_space, None if named else node)
         await stack.enter_async_context(control_task(health.watch_space))
-        node.home = ControlDirectory(control, folder, following, member)
-        await stack.enter_async_context(node.home)
-        recovery = Recovery(node.home, source, peers.others, clock, node.seat(program))
+        home = node.home = ControlDirectory(
+            control, location, following, node if program else None, temporary
+        )
+        await stack.enter_async_context(home)
+        await stack.enter_async_context(control_task(home.run))
+        recovery = Recovery(home, source, peers.others, clock, node.seat())
         recovery.register(peers.router)
+        if named is None:
+            rebuild = EtcdRebuild(node, home, source, peers, recovery)
+            await stack.enter_async_context(control_task(rebuild.run).add(rebuild.settle))
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
         yield ClusterControl(
-            node.home,
+            home,
             removal,
             membership,
             node.missing,

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import structlog
 
-from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.etcd_process import MemberCredentials
@@ -31,6 +33,7 @@ from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_lear
 from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.version_check import running_versions
+from objstore.cluster.failure_detector import Health
 from objstore.cluster.feature_level import mirrored_level
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, list_nodes
@@ -47,15 +50,22 @@ from objstore.config.control_address import (
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
 from objstore.membership.admission import Admission
-from objstore.membership.control_directory import ControlDirectory
+from objstore.membership.control_directory import ControlDirectory, control_task
+from objstore.membership.control_location import has_member
 from objstore.membership.recovery import Seat
 from objstore.membership.removal import node_address
-from objstore.model.errors import ControlStoreUnfit, ObjstoreError, OtherCluster, Unavailable
+from objstore.model.errors import (
+    ControlStoreUnfit,
+    InvariantError,
+    ObjstoreError,
+    OtherCluster,
+    Unavailable,
+)
 from objstore.model.features import ETCD_ZONES
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method
 
-__all__ = ["ETCD_VERSIONS", "EtcdNode", "needed_program"]
+__all__ = ["ETCD_VERSIONS", "PART", "EtcdNode", "needed_program"]
 
 PART: Final = Method[None, MemberReport]("etcd.part", 2.0)
 """Returns the state of a node's etcd member."""
@@ -70,11 +80,11 @@ _log = structlog.get_logger("objstore.cluster")
 
 
 async def needed_program(
-    cluster: ClusterSettings, roster: Roster, folder: Path
+    cluster: ClusterSettings, roster: Roster, directory: Path | None
 ) -> EtcdProgram | None:
     """Return the etcd program, if it is installed and the nodes manage etcd. Call before anything is formatted.
 
-    Raises `StartupError` if an initial member lacks it. But a node whose `folder` has a member's data starts, and waits for it.
+    Raises `StartupError` if an initial member lacks it. But a node with a member's data in `directory` starts, and waits for it.
     """
     if cluster.control != OWN_ETCD:
         return None
@@ -84,7 +94,7 @@ async def needed_program(
         return await find_program()
     except ControlStoreUnfit as error:
         own = node_address(roster.address)
-        if await asyncio.to_thread(MemberFiles(folder / "etcd", own).has_data):
+        if directory is not None and await asyncio.to_thread(has_member, directory):
             return EtcdProgram(Path("etcd"), NO_ETCD)
         if own not in members:
             return None
@@ -95,9 +105,7 @@ async def needed_program(
 class EtcdNode:
     """This node's role in the managed etcd."""
 
-    def __init__(
-        self, cluster: ClusterSettings, peers: Peers, folder: Path, *, had_part: bool
-    ) -> None:
+    def __init__(self, cluster: ClusterSettings, peers: Peers, *, had_part: bool) -> None:
         if cluster.cluster_secret_file is None:
             raise StartupError("cluster_secret_file is missing")
         self._secrets = read_secret_file(cluster.cluster_secret_file)
@@ -105,7 +113,13 @@ class EtcdNode:
         self.address = node_address(own_node(cluster))
         self._is_foreign = cluster.control != OWN_ETCD
         self._peers = peers
-        self._folder = folder
+        self._folder = Path()
+        self._is_stopped = True
+        self.process = control_task(self._run_member)
+        """The scope in which the member runs."""
+        self.program: EtcdProgram | None = None
+        self.settled: set[str] = set()
+        """See `MemberReport.settled`."""
         self._had_part = had_part
         self._calling = etcd_client_context(self._secrets)
         self._member: LocalMember | None = None
@@ -123,7 +137,7 @@ class EtcdNode:
         """Take note that the control store is followed no longer; where its drive has failed it goes on elsewhere."""
         _log.error("cluster_control_ended", cause=str(error))
         if self.home is not None and not isinstance(error, OtherCluster):
-            self.home.leave()
+            self.home.wake()
         self._failure = error
         self._has_failed.set()
 
@@ -159,9 +173,9 @@ class EtcdNode:
             urls, key_prefix=KEY_PREFIX, tls=self._calling, watch_probe_s=WATCH_PROBE_S
         )
 
-    def seat(self, program: EtcdProgram | None) -> Seat:
+    def seat(self) -> Seat:
         """Return what a recovery needs to know about this node."""
-        files = None if program is None else MemberFiles(self._folder / "etcd", self.address)
+        files = None if self.program is None else partial(MemberFiles, own=self.address)
         return Seat(
             str(self.address),
             files,
@@ -174,9 +188,9 @@ class EtcdNode:
         try:
             return len(await self.members())
         except Unavailable:
-            return self._configured_size()
+            return self.configured_size()
 
-    def _configured_size(self) -> int:
+    def configured_size(self) -> int:
         """Estimate the number of members from the records. A removed node may have left an even number."""
         records = self._peers.roster.records
         count = len(self._nodes) - sum(record.out == NEW for record in records)
@@ -193,14 +207,33 @@ class EtcdNode:
         finally:
             client.close()
 
-    async def run_member(self, program: EtcdProgram) -> None:
-        """Run the member of this node until cancelled."""
+    @property
+    def is_serving(self) -> bool:
+        return self._member is not None and self._member.serving.is_set()
+
+    def start(self, folder: Path) -> None:
+        self._folder, self._is_stopped = folder, False
+        self.process.begin()
+
+    async def kill(self) -> None:
+        self._is_stopped = True
+        if self._member is not None and self._member.pid:
+            with suppress(ProcessLookupError):
+                os.kill(self._member.pid, signal.SIGKILL)
+        await self.process.end()
+
+    def set_aside(self, folder: Path) -> None:
+        MemberFiles(folder, self.address).set_aside()
+
+    async def _run_member(self) -> None:
+        if self.program is None:
+            raise InvariantError("a member needs a program")
         files = etcd_pem_files(self._secrets, [self.address.host, "127.0.0.1"])
         self._member = LocalMember(
-            self._folder / "etcd",
+            self._folder,
             self._nodes,
             self.address,
-            program=program,
+            program=self.program,
             proof=MemberCredentials(*files, self._calling),
             knowledge=self,
         )
@@ -215,17 +248,41 @@ class EtcdNode:
     async def _respond(self, _request: None) -> MemberReport:
         if self.control is None:
             raise Unavailable("this node has not opened its control store yet")
-        return await self._part()
+        return await self.part()
 
-    async def _part(self) -> MemberReport:
+    async def part(self) -> MemberReport:
         recoveries = await self.recoveries()
-        if self._member is not None:
-            return replace(self._member.part, recoveries=recoveries)
+        has_drive = self.home is not None and self.home.has_drive and self.program is not None
+        settled = tuple(self.settled and self.settled & self.offline_peers())
+        if self._member is not None and not self._is_stopped:
+            with suppress(OSError):  # Its drive has just failed.
+                part = self._member.part
+                return replace(
+                    part,
+                    recoveries=max(recoveries, part.recoveries),
+                    has_drive=has_drive and not self._member.has_wrong_version,
+                    settled=settled,
+                )
         standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
         founding = initial_cluster_option(self._nodes)
         return MemberReport(
-            standing, founding, recoveries, is_serving=False, has_program=False, version=NO_ETCD
+            standing,
+            founding,
+            recoveries,
+            is_serving=False,
+            has_program=has_drive,
+            version=NO_ETCD if self.program is None else self.program.version,
+            has_data=False,
+            has_drive=has_drive,
+            settled=settled,
         )
+
+    def offline_peers(self) -> set[str]:
+        return {
+            peer.address
+            for peer in self._peers.others
+            if not peer.is_connected or self._peers.watch.health(peer.node_id) >= Health.DOWN
+        }
 
     async def _versions(self, _request: None) -> dict[str, str]:
         """A node of release 0.2.0 reports no version, so its running member is asked."""
@@ -315,7 +372,7 @@ class EtcdNode:
 
     async def _part_of(self, node: NodeAddress) -> MemberReport | None:
         try:
-            return await (self._part() if node == self.address else self._remote_part(node))
+            return await (self.part() if node == self.address else self._remote_part(node))
         except ObjstoreError:  # A node that is shutting down may fail in any way.
             return None
 
@@ -342,9 +399,7 @@ class EtcdNode:
     def _can_join(self) -> bool:
         # A mirror that has not been loaded since the start may not show that this node was removed.
         is_current = self.control is not None and self.control.loaded.is_set()
-        # A new member that stops at once, because its directory turns out to be offline, can cost etcd its quorum.
-        site = None if self.home is None else self.home.site
-        return is_current and site is not None and site.drive is not None
+        return is_current and self.home is not None and self.home.is_open
 
     async def is_eligible(self) -> bool:
         plan = await self.plan()
@@ -374,5 +429,4 @@ class EtcdNode:
 
     async def recoveries(self) -> int:
         """See `Knowledge`: of this node's copy, without etcd."""
-        items = [] if self.control is None else await self.control.list(RECOVERIES_KEY)
-        return int(items[0].value) if items else 0
+        return 0 if self.control is None else self.control.position.recoveries

@@ -1,21 +1,24 @@
 """Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
 
-    1. every node reports the position of its mirror       the operator must name each node that does not respond
-    2. the newest mirror is read                           changes have one order, so it contains all other mirrors
-    3. the called node starts a single-member etcd         every node sets its old etcd data aside
-    4. all items are written, the cluster ID last          until then, no node replaces its mirror
-    5. the other nodes join                                one by one, as learners
+    1. the called node claims all others                   so that only one node rebuilds; each silent node must be named
+    2. every node sets its old etcd data aside             from now on, no change is acknowledged
+    3. the newest mirror is read                           changes have one order, so it contains all other mirrors
+    4. the called node starts a single-member etcd
+    5. all items are written, the cluster ID last          until then, no node replaces its mirror
+    6. the other nodes join                                one by one, as learners
 
 An interrupted recovery can be repeated: a new etcd without the cluster ID is filled again. An external etcd is filled only if it
-is empty. `cluster_recovery` runs this as its first step.
+is empty. `cluster_recovery` runs this as its first step, and `etcd_rebuild` without an operator.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from time import monotonic
 from typing import Final, NamedTuple
 
 import msgspec
@@ -40,7 +43,8 @@ from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
-from objstore.rpc.router import Router
+from objstore.rpc.router import Router, is_unknown_method
+from objstore.tasks import gather
 
 __all__ = [
     "EXPORT",
@@ -60,6 +64,7 @@ __all__ = [
 _PIECE_BYTES: Final = 512 * 1024
 _EXPORTS_MAX: Final = 4
 _FOUNDING_S: Final = 120.0
+_CLAIM_S: Final = 2 * _FOUNDING_S
 _LOOK_S: Final = 0.2
 _AT_ONCE: Final = 64
 
@@ -116,6 +121,8 @@ BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
 """Sets the data of the node's etcd member aside. The member then waits for `JOIN`."""
 JOIN: Final = Method[None, None]("control.join", 10.0)
 """Lets the node's etcd member join the new etcd cluster."""
+CLAIM: Final = Method[tuple[str, bool], bool]("control.claim", 10.0)
+"""Reserves the called node for the rebuild of the node at an address, or with False releases it. Returns whether it is free."""
 RECOVER: Final = Method[list[str], Recovered]("control.recover", 900.0)
 """Rebuilds etcd. The request lists the nodes that are permanently lost."""
 PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 120.0)
@@ -157,7 +164,7 @@ def judge(
     if 2 * len(whole) > members_count:
         raise InvalidArgument(
             f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
-            "If the data is damaged, stop these nodes, remove cluster/etcd from their first directories, and start them"
+            "If the data is damaged, stop these nodes, remove cluster/etcd from their directories, and start them"
         )
     clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
@@ -185,8 +192,8 @@ class Seat(NamedTuple):
     """This node's address and its etcd membership."""
 
     address: str
-    etcd: MemberFiles | None
-    """None if this node runs no etcd member."""
+    etcd: Callable[[Path], MemberFiles] | None
+    """Returns the member's files in a folder. None if this node runs no etcd member."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""
     has_wrong_version: Callable[[], bool] = bool
@@ -224,11 +231,19 @@ class Recovery:
         self._has_wrong_version = seat.has_wrong_version
         self._exports: dict[str, tuple[bytes, bool]] = {}
         self._recovering = asyncio.Lock()
+        self._claimant, self._claimed_at_s = "", 0.0
+
+    @property
+    def is_claimed(self) -> bool:
+        """Whether some node is rebuilding etcd. A claim ends when its node disconnects."""
+        running = {self._address, *(peer.address for peer in self._peers if peer.is_connected)}
+        return self._claimant in running and monotonic() < self._claimed_at_s + _CLAIM_S
 
     def register(self, router: Router) -> None:
         router.register(EXPORT, self._export)
         router.register(STANDING, lambda _: self._standing())
         router.register(BEGIN_ANEW, self._begin_anew)
+        router.register(CLAIM, self._claim)
         router.register(JOIN, self._join)
         router.register(RECOVER, self._recover)
         router.register(PLAN_REBUILD, self._dry_run)
@@ -264,9 +279,10 @@ class Recovery:
 
     async def _standing(self) -> RecoveryState:
         control = self._home.control
-        has_etcd = self._local_etcd is not None and await asyncio.to_thread(
-            self._local_etcd.can_serve
-        )
+        files, folder, has_etcd = self._local_etcd, self._home.member_folder, False
+        if files is not None and folder is not None:
+            with suppress(OSError):
+                has_etcd = await asyncio.to_thread(files(folder).can_serve)
         return RecoveryState(
             address=self._address,
             cluster=control.cluster,
@@ -274,50 +290,118 @@ class Recovery:
             has_etcd=has_etcd and not self._has_wrong_version(),
         )
 
+    async def _claim(self, request: tuple[str, bool]) -> bool:
+        claimant, is_wanted = request
+        if self.is_claimed and self._claimant != claimant:
+            return False
+        self._claimant, self._claimed_at_s = claimant if is_wanted else "", monotonic()
+        return True
+
     async def _begin_anew(self, _request: None) -> None:
-        prepare = _nothing if self._local_etcd is None else self._local_etcd.set_aside
-        await self._home.begin_anew(prepare, wait_s=_FOUNDING_S)
+        def set_aside(folder: Path) -> None:
+            if self._local_etcd is not None:
+                self._local_etcd(folder).set_aside()
+
+        await self._home.begin_anew(set_aside, wait_s=_FOUNDING_S)
         self._source.forget_servers()
 
     async def _join(self, _request: None) -> None:
+        self._source.forget_servers()
+        self._home.control.reconnect()
         self._home.join()
 
     # --- the called node
 
-    async def _recover(self, lost: list[str]) -> Recovered:
-        if self._recovering.locked():
-            raise InvalidArgument("a recovery is already in progress")
-        async with self._recovering:
-            try:
-                return await self.recover(lost)
-            except TimeoutError as error:
-                raise Unavailable("the new etcd has no majority yet") from error
-
     async def _dry_run(self, lost: list[str]) -> Recovered | None:
-        plan = await self._plan(lost)
+        await self._await_rebuild()
+        keys = await self._etcd_keys()
+        if await self._await_rebuild():
+            keys = await self._etcd_keys()
+        plan = await self._plan(lost, keys)
         return None if plan is None else plan.result
 
-    async def recover(self, lost: Collection[str]) -> Recovered:
-        """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
-        plan = await self._plan(lost)
-        if plan is None:
-            raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
-        result = plan.result
-        _log.warning("control_store_begins_anew", source=result.source, items=result.items)
-        if not plan.has_begun:
-            for peer in list(self._peers):
-                if peer.address not in plan.silent:
-                    await BEGIN_ANEW.call(peer, None)
-            await self._found(int(plan.content[RECOVERIES_KEY]))
-        await self._fill(plan.cluster, plan.content)
-        for peer in list(self._peers):
-            with suppress(ObjstoreError):  # It then joins after a timeout.
-                await JOIN.call(peer, None)
-        return result
+    async def _await_rebuild(self) -> bool:
+        """Wait for a rebuild that some node has begun. Return whether there was one."""
+        was_claimed = self.is_claimed
+        while self.is_claimed:  # noqa: ASYNC110 - a claim also expires
+            await asyncio.sleep(_LOOK_S)
+        return was_claimed
 
-    async def _plan(self, lost: Collection[str]) -> _Plan | None:
-        """Choose the mirror to rebuild from. Return None if etcd serves the cluster."""
-        keys = await self._etcd_keys()
+    async def _recover(self, lost: list[str]) -> Recovered:
+        """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
+        if self._recovering.locked() and not self._home.control.is_rebuilt_if_lost:
+            raise InvalidArgument("a recovery is already in progress")
+        while True:
+            async with self._claiming(lost) as is_claimed:
+                if is_claimed:
+                    if (plan := await self._plan(lost, await self._etcd_keys())) is not None:
+                        return await self._carry_out(plan)
+                    if (
+                        self._home.control.is_rebuilt_if_lost
+                    ):  # The nodes have done it since the command's plan.
+                        return Recovered(source="", items=0, not_heard=())
+                    raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
+            await asyncio.sleep(_LOOK_S)
+
+    async def rebuild(self, silent: Collection[str]) -> None:
+        """Rebuild an etcd that `etcd_rebuild` has found lost, unless another node does. Raises `ObjstoreError`."""
+        recoveries = self._home.control.position.recoveries
+        async with self._claiming(silent) as is_claimed:
+            known = [Position.of(peer.control_position).recoveries for peer in self._peers]
+            if not is_claimed or max([self._home.control.position.recoveries, *known]) > recoveries:
+                return
+            keys = await self._etcd_keys() if self._home.control.finds_etcd_empty else None
+            plan = await self._plan(silent, keys, is_due=True)
+            # Only an operator may accept the loss of the changes since a backup.
+            if plan is not None and not plan.result.backup_at:
+                await self._carry_out(plan)
+
+    @asynccontextmanager
+    async def _claiming(self, lost: Collection[str]) -> AsyncIterator[bool]:
+        """Reserve all nodes that are not `lost`, and yield whether that succeeded. The fixed order prevents a livelock."""
+        peers = {p.address: p for p in self._peers if p.is_connected and p.address not in lost}
+
+        async def ask(address: str, *, is_wanted: bool) -> bool:
+            request = self._address, is_wanted
+            if address == self._address:
+                return await self._claim(request)
+            try:
+                return await CLAIM.call(peers[address], request)
+            except ObjstoreError as error:
+                if is_wanted and not is_unknown_method(error):
+                    raise
+            return True
+
+        async with self._recovering, AsyncExitStack() as stack:
+            is_claimed = True
+            for address in sorted([self._address, *peers]):
+                stack.push_async_callback(ask, address, is_wanted=False)
+                if not (is_claimed := await ask(address, is_wanted=True)):
+                    break
+            yield is_claimed
+
+    async def _carry_out(self, plan: _Plan) -> Recovered:
+        _log.warning(
+            "control_store_begins_anew", source=plan.result.source, items=plan.result.items
+        )
+        peers = [peer for peer in self._peers if peer.address not in plan.silent]
+        try:
+            if not plan.has_begun:
+                await gather([self._begin_anew(None), *(BEGIN_ANEW.call(p, None) for p in peers)])
+                # A change may have been acknowledged since the plan was made.
+                plan = await self._plan(plan.silent, None, is_due=True) or plan
+                await self._found(int(plan.content[RECOVERIES_KEY]))
+            await self._fill(plan.cluster, plan.content)
+        except TimeoutError as error:
+            raise Unavailable("the new etcd has no majority yet") from error
+        await self._join(None)
+        await JOIN.broadcast(peers, None)  # A node that misses this joins after a timeout.
+        return plan.result
+
+    async def _plan(
+        self, lost: Collection[str], keys: set[str] | None, *, is_due: bool = False
+    ) -> _Plan | None:
+        """Choose the mirror to rebuild from. Return None if etcd, which has these `keys`, serves the cluster."""
         if keys is not None and CLUSTER_KEY in keys:
             return None
         if keys and RECOVERIES_KEY not in keys:
@@ -327,7 +411,13 @@ class Recovery:
             )
         has_begun = keys is not None
         states, silent = await self._collect_states()
-        if has_begun:  # The members' data belongs to the new etcd.
+        if self._local_etcd is not None and self._home.member_folder is None:
+            raise InvalidArgument(
+                "this node has no working drive for etcd: run the command on another node"
+            )
+        if (
+            has_begun or is_due
+        ):  # The members' data belongs to the new etcd, or has been judged already.
             states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
         judge(states, silent, lost, members_count=await self._members_count())
         newest = self._newest(states)
@@ -375,9 +465,8 @@ class Recovery:
 
     async def _found(self, recoveries: int) -> None:
         """Start a new etcd cluster on this node, and wait until it serves requests."""
-        if self._local_etcd is not None:
-            local_etcd = self._local_etcd
-            await self._home.begin_anew(lambda: local_etcd.bootstrap_alone(recoveries))
+        if (files := self._local_etcd) is not None:
+            await self._home.begin_anew(lambda folder: files(folder).bootstrap_alone(recoveries))
         self._source.forget_servers()
         async with asyncio.timeout(_FOUNDING_S):
             while not await self._serves():  # noqa: ASYNC110 - etcd can only be polled
@@ -403,8 +492,5 @@ class Recovery:
         if name is None or name.value.decode() != cluster:
             raise Unavailable(
                 "a node with empty directories has created another cluster in the meantime. Stop all nodes, remove "
-                "cluster/etcd from their first directories, and start only the nodes that have data"
+                "cluster/etcd from their directories, and start only the nodes that have data"
             )
-
-
-def _nothing() -> None: ...

@@ -1,4 +1,4 @@
-"""The roster at startup, read from the node's first directory before any peer or etcd is contacted."""
+"""The roster at startup, read from the node's newest mirror before any peer or etcd is contacted."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.nodes import listed_nodes, own_node
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER, cluster_known_in
+from objstore.membership.control_location import ControlLocation
 from objstore.membership.removal import node_address
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId
@@ -25,7 +26,12 @@ __all__ = ["stored_roster"]
 
 
 def stored_roster(
-    cluster: ClusterSettings, node_id: NodeId, directories: Sequence[Path], *, had_replica: bool
+    cluster: ClusterSettings,
+    node_id: NodeId,
+    directories: Sequence[Path],
+    location: ControlLocation,
+    *,
+    had_replica: bool,
 ) -> tuple[Roster, str]:
     """Return the roster, and the cluster ID if one is stored. Blocks.
 
@@ -33,16 +39,16 @@ def stored_roster(
     """
     address, seeds = own_node(cluster), listed_nodes(cluster)
     roster = Roster(address=address, node_id=node_id, seeds=seeds)
-    cluster_id = cluster_known_in(directories[0]) if directories else ""
+    cluster_id = cluster_known_in(location.mirror) if location.mirror else ""
     roster.has_directories = bool(directories)
     roster.has_cluster = had_replica or bool(cluster_id)
     if address in seeds:
         roster.founders = seeds
-    elif directories and not roster.has_cluster:
-        roster.founders = _interrupted_bootstrap(directories[0] / FOLDER, address)
+    elif location.member and not roster.has_cluster:
+        roster.founders = _interrupted_bootstrap(location.member / FOLDER, address)
     roster.provisional = roster.founders
-    if cluster_id:
-        _read_members(roster, directories[0] / FOLDER / CONTROL_FILE_NAME)
+    if cluster_id and location.mirror:
+        _read_members(roster, location.mirror / FOLDER / CONTROL_FILE_NAME)
     return roster, cluster_id
 
 

@@ -98,6 +98,8 @@ class ClusterSurvey:
     peers: Sequence[RemoteNode]
     etcd_members: Callable[[], Awaitable[Mapping[str, bool]]]
     """Returns whether each etcd member serves, by the address of its node. Empty for an external etcd."""
+    mirror_copies: Callable[[], int] = int
+    """Returns how many drives of a node hold the mirror from which the nodes rebuild etcd, or 0 if they do not."""
 
     def register(self, router: Router) -> None:
         async def has_repairs(_request: None) -> bool:
@@ -134,7 +136,9 @@ class ClusterSurvey:
             if members.get(records[node].address)
         )
         if members:
-            voters.append(voting_group("etcd", len(members), serving))
+            copies = self.mirror_copies()
+            mirrors = tuple(usable[r] for n in nodes for r in statuses[n].usable[:copies])
+            voters.append(voting_group("etcd", len(members), serving)._replace(mirrors=mirrors))
         if error:
             voters.append(Voters("etcd", 1, (), (), holds_data=False))
         return Survey(voters, queue, cut_off, error, len(statuses[self.replication.node_id].led))

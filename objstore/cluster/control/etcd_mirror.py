@@ -20,10 +20,10 @@ import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from itertools import count
+from math import inf
 from pathlib import Path
 from typing import Final, Protocol, Self
 
-import apsw
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
@@ -38,10 +38,10 @@ from objstore.cluster.control.lineage import (
     make_stamp,
     newest_write,
 )
+from objstore.cluster.control.mirror_files import MirrorFiles
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
-from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import (
     CLUSTER_KEY,
     STATE_BEHIND,
@@ -67,6 +67,8 @@ RETRY_MAX_S: Final = 5.0
 CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
 """The maximum wait for an etcd write to reach the local mirror. It is long enough to switch away from a hung etcd server."""
+REBUILD_S: Final = 15.0
+"""How long into an outage calls wait for the automatic rebuild of etcd."""
 
 _CHANGING: Final = 0
 
@@ -135,8 +137,7 @@ class EtcdMirror:
         self._source = source
         self._jitter = jitter
         self._on_fatal = on_fatal
-        self._replica = ControlReplica(str(path.parent), path)
-        self._reader = ControlReader(path)
+        self.files = MirrorFiles(path)
         self._writing = asyncio.Lock()
         self._applied = 0
         """The etcd revision up to which the mirror is complete. It can exceed the revision of the last change in the file."""
@@ -160,6 +161,11 @@ class EtcdMirror:
         self.problem: Unavailable | None = None
         """Why the last attempt to connect to etcd failed."""
         self.is_etcd_full = False
+        self.is_rebuilt_if_lost = False
+        """Whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
+        self._failing_since_s = inf
+        self.finds_etcd_empty = False
+        """Whether the last etcd that responded lacked this cluster's ID."""
         self.find_relay: Callable[[], Relay | None] = lambda: None
         """A callback that finds a peer which can reach etcd. It returns a function that sends requests via that peer, or None."""
         self.on_wrong_etcd: Callable[[], None] = lambda: None
@@ -172,8 +178,11 @@ class EtcdMirror:
         return self
 
     async def __aexit__(self, *_exception: object) -> None:
-        self._reader.close()
-        self._replica.close()
+        self.files.close()
+
+    @property
+    def _reader(self) -> ControlReader:
+        return self.files.reader
 
     @property
     def cluster(self) -> str:
@@ -235,25 +244,20 @@ class EtcdMirror:
     async def move_to(self, path: Path) -> None:
         """Copy the mirror of etcd to the file `path`, and use that file from now on. The `follow` task must not be running.
 
-        If the old file is unreadable, copy the items from etcd instead. Raises `Unavailable` if etcd cannot be read either, and
+        If no old file is readable, copy the items from etcd instead. Raises `Unavailable` if etcd cannot be read either, and
         `apsw.Error` or `OSError` if the new file cannot be written.
         """
+
+        async def fetch() -> ControlDump:
+            return ControlDump.of(*await self._source.dump())
+
         async with self._writing:
             self._set_state(_CHANGING)
-            replica = await asyncio.to_thread(ControlReplica, str(path.parent), path)
-            try:
-                try:
-                    known = self.dump()
-                except (apsw.Error, CorruptRecord):
-                    known = ControlDump.of(*await self._source.dump())
-                await replica.load_dump(known.items, known.revision)
-                reader = ControlReader(path)
-            except BaseException:
-                replica.close()
-                raise
-            self._reader.close()
-            self._replica.close()
-            self._replica, self._reader = replica, reader
+            await self.files.move_to(path, fetch)
+
+    async def add_copy(self, path: Path) -> None:
+        async with self._writing:
+            await self.files.add_copy(path)
 
     def reconnect(self) -> None:
         """Reconnect to etcd now, and check again that etcd has not lost any change that the local mirror has."""
@@ -321,11 +325,26 @@ class EtcdMirror:
     # --- calls to etcd
 
     async def _call(self, call: EtcdCall) -> Item | None:
-        if self.problem is None or self.find_relay() is None:
-            await self._await_connection()
-        relay = self.find_relay() if self._link is Link.DETACHED else None
-        if relay is None:
-            return await self.execute(call)
+        """While the nodes may be rebuilding etcd, repeat a read, or a write that has not been sent."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            if self.problem is None or self.find_relay() is None:
+                await self._await_connection()
+            relay = self.find_relay() if self._link is Link.DETACHED else None
+            is_repeatable = call.operation == "get" or not (relay or self.is_following)
+            try:
+                item = await (self._relay(relay, call) if relay else self.execute(call))
+            except Unavailable:
+                self._failing_since_s = min(self._failing_since_s, clock())
+                is_early = clock() < self._failing_since_s + REBUILD_S
+                if not (is_repeatable and is_early and self.is_rebuilt_if_lost):
+                    raise
+                await asyncio.sleep(RETRY_MIN_S * 3)
+            else:
+                self._failing_since_s = inf
+                return item
+
+    async def _relay(self, relay: Relay, call: EtcdCall) -> Item | None:
         item = await relay(call)
         if item is not None and call.operation != "get":
             await self._until(lambda: self._applied >= item.revision)
@@ -419,18 +438,14 @@ class EtcdMirror:
 
     def dump(self) -> ControlDump:
         """Return the content of the mirror."""
-        while True:
-            state = self._reader.revision()
-            items = self._reader.list("", after="", limit=0)
-            if state == self._reader.revision():
-                return ControlDump.of(state, items)
+        return self.files.dump()
 
     def cursor(self) -> Cursor:
         """Return how far this mirror of etcd has advanced, so that a peer can send the changes that the mirror lacks.
 
         If the last write to the mirror's file failed, return an empty cursor, which makes the peer send all of its items.
         """
-        if self._replica.failure is not None:
+        if self.files.has_failed:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self._sessions()))
 
@@ -474,7 +489,7 @@ class EtcdMirror:
         If each mirror has changes that the other lacks, apply nothing and return the peer's full copy. Otherwise return None.
         """
         async with self._writing:
-            if self._replica.failure is not None and not self._replica.is_full:
+            if self.files.has_failed and not self.files.is_full:
                 raise Unavailable("the mirror's drive has failed")
             if update.items is None:
                 if Position.of(cursor.position).generation != self._position.generation:
@@ -557,7 +572,8 @@ class EtcdMirror:
         return True
 
     def _check_identity(self, known: ControlDump, found: ControlDump) -> None:
-        if known.cluster and not found.cluster:
+        self.finds_etcd_empty = bool(known.cluster) and not found.cluster
+        if self.finds_etcd_empty:
             raise ControlStoreUnfit(
                 "it has lost this cluster's data: run `objstore-node cluster recover`",
                 own=known.cluster,
@@ -612,20 +628,20 @@ class EtcdMirror:
 
         Running out of disk space is not fatal, because the next connection to etcd rewrites the whole mirror.
         """
-        has_failed = self._replica.failure is not None and not self._replica.is_full
+        has_failed = self.files.has_failed and not self.files.is_full
         return has_failed or isinstance(error, OtherCluster)
 
     # --- writing the file, with the lock held
 
     async def _append(self, changes: Sequence[Change]) -> None:
         self._set_state(_CHANGING)
-        await self._replica.append(*changes)
+        await self.files.append(changes)
         self._last_write = changes[-1].revision
         self._advance(changes[-1].revision)
 
     async def _replace(self, known: ControlDump, found: ControlDump) -> None:
         self._set_state(_CHANGING)
-        await self._replica.load_dump(found.items, found.revision)
+        await self.files.replace(found)
         self._reloads += known.items != found.items
         self._last_write = max((item.revision for item in found.items.values()), default=0)
         self._advance(found.revision)

@@ -87,13 +87,17 @@ class ControlReplica:
         """Read all items and the change history from the replica's file. Raises `CorruptRecord`."""
         return ControlState(self._writer.items(), self._writer.history())
 
-    async def append(self, *changes: Change) -> None:
-        """Write changes in one transaction. After a failed write, appends fail until the whole replica has been overwritten."""
+    def append(self, *changes: Change) -> asyncio.Future[None]:
+        """Queue changes as one transaction. After a failed write, appends fail until the whole replica has been overwritten."""
         if self._pending >= PENDING_MAX and self.failure is None:
             self.failure = DriveUnavailable(
                 "a control store replica is not responding", drive=self.name
             )
-        await self._run(lambda: self._writer.append(changes))
+        return self._run(lambda: self._writer.append(changes))
+
+    def flush(self) -> asyncio.Future[None]:
+        """Complete when all queued writes are durable."""
+        return self._run(lambda: None)
 
     async def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
         """Overwrite the replica's key-value items and its change history with the given ones.
@@ -104,7 +108,7 @@ class ControlReplica:
         self.failure = None
         await self._run(lambda: self._writer.replace(items, changes))
 
-    async def load_dump(self, items: Mapping[str, Item], revision: int) -> None:
+    def load_dump(self, items: Mapping[str, Item], revision: int) -> asyncio.Future[None]:
         """Overwrite the replica with `items` and drop its change history. Do nothing if it already holds exactly those items."""
 
         def install() -> None:
@@ -114,7 +118,7 @@ class ControlReplica:
             self._writer.replace(items, [Change(DUMP_KEY, None, revision)])
 
         self.failure = None
-        await self._run(install)
+        return self._run(install)
 
     def close(self) -> None:
         """Close the file. If a write is pending, return at once because it may hang; the writer thread closes the file later."""
@@ -124,16 +128,18 @@ class ControlReplica:
             self._thread.submit(lambda: self._writer.close(checkpoint=False))
         self._thread.shutdown(wait=False)
 
-    async def _run(self, write: Callable[[], None]) -> None:
+    def _run(self, write: Callable[[], None]) -> asyncio.Future[None]:
+        """Queue a write. The caller need not wait for it: a failure also sets `failure`."""
         self._pending += 1
         future = asyncio.get_running_loop().run_in_executor(self._thread, self._transact, write)
         future.add_done_callback(self._on_done)
-        await asyncio.shield(future)
+        shielded = asyncio.shield(future)
+        shielded.add_done_callback(_retrieve)
+        return shielded
 
     def _on_done(self, future: asyncio.Future[None]) -> None:
         self._pending -= 1
-        if not future.cancelled():
-            future.exception()
+        _retrieve(future)
 
     def _transact(self, write: Callable[[], None]) -> None:
         if self.failure is not None:
@@ -145,3 +151,8 @@ class ControlReplica:
             raise DriveUnavailable(
                 "a control store replica failed", drive=self.name, reason=str(error)
             ) from error
+
+
+def _retrieve(future: asyncio.Future[None]) -> None:
+    if not future.cancelled():
+        future.exception()

@@ -284,8 +284,7 @@ class ReplicatedControlStore:
         self._require_quorum()
         change = Change(key, value, self._state.revision + 1)
         waiting: dict[asyncio.Future[None], str] = {
-            asyncio.get_running_loop().create_task(replica.append(change)): name
-            for name, replica in self._replicas.items()
+            replica.append(change): name for name, replica in self._replicas.items()
         }
         stored: set[str] = set()
         while waiting and not self._is_quorum(stored):
@@ -294,8 +293,6 @@ class ReplicatedControlStore:
                 name = waiting.pop(future)
                 if future.exception() is None:
                     stored.add(name)
-        for future in waiting:
-            future.add_done_callback(_retrieve)
         if not self._is_quorum(stored) and self._is_quorum(stored | self._full()):
             self._abort_change()
         if not self._is_quorum(stored):
@@ -374,8 +371,3 @@ def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
     count = max(count if count % 2 else count - 1, min(len(members), REPLICAS_MIN))
     ordered += [name for name in members if name not in ordered]
     return tuple(ordered[:count])
-
-
-def _retrieve(future: asyncio.Future[None]) -> None:
-    if not future.cancelled():
-        future.exception()

@@ -92,6 +92,10 @@ class MemberReport:
     has_data: bool = True
     is_joining: bool = False
     """Whether the node is adding or promoting a learner."""
+    has_drive: bool = False
+    """Whether the node could start a new etcd now. Releases up to 0.3.0 send neither this nor the following field."""
+    settled: tuple[str, ...] = ()
+    """The offline nodes whose changes this node's mirror is known to have (`objstore.membership.etcd_rebuild`)."""
 
 
 class StartAction(Enum):

@@ -19,6 +19,7 @@ import asyncio
 import random
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
@@ -159,6 +160,8 @@ class LocalMember:
         self.has_wrong_version = False
         self._is_joining = False
         self._failures = FailedStarts()
+        self._generation = 0
+        """The number of recoveries before the etcd that this member belongs to."""
         self._has_exited = False
         """Whether the etcd process has exited by itself. If so, the node checks whether its member was removed from etcd."""
         self.serving = asyncio.Event()
@@ -173,6 +176,7 @@ class LocalMember:
         return MemberReport(
             MemberState.FOUNDING if self._files.is_bootstrapping else standing,
             initial_cluster_option(self._nodes),
+            self._files.recoveries(),
             is_serving=self.serving.is_set(),
             has_program=not self.problem,
             version=self._program.version,
@@ -188,7 +192,6 @@ class LocalMember:
 
     async def run(self) -> None:
         """Keep the etcd process running, restarting it after each exit. Stop it when cancelled."""
-        await aiofiles.os.makedirs(self._files.directory, mode=0o700, exist_ok=True)
         while True:
             self._woken.clear()
             try:
@@ -217,16 +220,18 @@ class LocalMember:
     async def _start_options(self) -> list[str] | None:
         """Return the command-line options with which etcd restarts, bootstraps or joins a cluster, or None if etcd must wait.
 
-        After None, the caller tries again later. Raises `OSError` if the drive is missing, so that a missing drive is not
-        mistaken for an empty one.
+        After None, the caller tries again later. Only a bootstrap creates the member's directory, so that a missing drive
+        is not mistaken for an empty one.
         """
         files = self._files
-        files.directory.stat()
         if self._failures.suspects_data:
             await self._give_up_data()
         if not (files.has_data() or files.is_bootstrapping):
             return await self._first_start()
-        reports = await self._reports()
+        known = files.generation()
+        if known is None:
+            known = max(files.recoveries(), await self._cluster.recoveries())
+        self._generation, reports = known, await self._reports()
         if files.has_data() and await self._is_obsolete(reports):
             self._warn("etcd_was_removed", str(self._own))
             files.set_aside()
@@ -246,8 +251,10 @@ class LocalMember:
         founding = initial_cluster_option(self._nodes)
         reports = await self._reports()
         step = next_step(self._nodes, reports)
+        self._generation = max(part.recoveries for part in reports.values())
         if step is StartAction.JOIN:
-            return await self._join(reports)
+            is_there = await aiofiles.os.path.isdir(self._files.directory)
+            return await self._join(reports) if is_there else None
         if step is StartAction.BOOTSTRAP:
             if await self._has_program():
                 others = [reports[n].version for n in first_members(self._nodes) if n != self._own]
@@ -263,7 +270,9 @@ class LocalMember:
 
     async def _reports(self) -> Reports:
         others = [node for node in self._nodes if node != self._own]
-        return {self._own: self.part, **await self._cluster.parts(others)}
+        recoveries = max(self._files.recoveries(), await self._cluster.recoveries())
+        own = replace(self.part, recoveries=recoveries)
+        return {self._own: own, **await self._cluster.parts(others)}
 
     async def _has_program(self) -> bool:
         """Read the version again, because a package upgrade replaces the executable while the node runs."""
@@ -317,8 +326,7 @@ class LocalMember:
 
     async def _is_obsolete(self, reports: Reports) -> bool:
         """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
-        known = max(self._files.recoveries(), await self._cluster.recoveries())
-        if max(part.recoveries for part in reports.values()) > known:
+        if max(part.recoveries for part in reports.values()) > self._generation:
             return True
         return (self._has_exited or self._files.is_joining) and not await self._is_listed()
 
@@ -430,13 +438,22 @@ class LocalMember:
             is_wanted = not self._is_joining or await self._finish_join()
             if is_wanted:
                 await self._serve()
+            kill()
+
+        async def watch_generation() -> None:
+            """The other nodes may have rebuilt etcd while this one was paused or cut off."""
+            while await self._cluster.recoveries() <= self._generation:  # noqa: ASYNC110 - a cheap read
+                await asyncio.sleep(_CHECK_S)
+            kill()
+
+        def kill() -> None:
             with suppress(ProcessLookupError):
                 process.kill()
 
         try:
             async with running_etcd(self._program, options, self._credentials) as process:
                 self.pid = process.pid
-                async with background(watch):
+                async with background(watch, watch_generation):
                     await read_log(process, diagnosis)
         finally:
             self.serving.clear()
@@ -477,7 +494,7 @@ class LocalMember:
                     await correct_address(client, self._own)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
-            self._files.record_served()
+            self._files.record_served(self._generation)
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))

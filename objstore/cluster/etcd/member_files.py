@@ -1,6 +1,6 @@
 """The on-disk files of a managed etcd member: its data, and marker files that survive a crash.
 
-    data/       etcd's data directory
+    data/       etcd's data directory, and in it `objstore-generation`, which so cannot outlive the data that it describes
     founding    the initial members; exists from the start of a bootstrap until the member has served its first quorum read
     joining     like `founding`, when joining an existing cluster
     address     the peer URL under which other members know this one; absent until the member has served a quorum read
@@ -20,7 +20,12 @@ from shutil import rmtree
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.sqlite.file import sync_directory
 
-__all__ = ["MemberFiles"]
+__all__ = ["MemberFiles", "has_member_data"]
+
+
+def has_member_data(directory: Path) -> bool:
+    """Return whether a member's directory has an etcd WAL."""
+    return any((directory / "data" / "member" / "wal").glob("*.wal"))
 
 
 class MemberFiles:
@@ -35,6 +40,7 @@ class MemberFiles:
         self._joining = directory / "joining"
         self._address = directory / "address"
         self._recoveries = directory / "recoveries"
+        self._generation = self.data / "objstore-generation"
 
     @property
     def is_bootstrapping(self) -> bool:
@@ -61,8 +67,13 @@ class MemberFiles:
         return 0
 
     def has_data(self) -> bool:
-        """Return whether the data directory has an etcd WAL."""
-        return any((self.data / "member" / "wal").glob("*.wal"))
+        return has_member_data(self.directory)
+
+    def generation(self) -> int | None:
+        """Return the number of recoveries before the etcd that the data belongs to, or None if that is not recorded."""
+        with suppress(FileNotFoundError, ValueError):
+            return int(self._generation.read_text(encoding="ascii"))
+        return None
 
     def can_serve(self) -> bool:
         """Return whether the etcd member has data and still has the address under which the other members know it.
@@ -79,6 +90,7 @@ class MemberFiles:
 
     def begin_bootstrap(self, members: str) -> list[str]:
         """Record that the member bootstraps a new etcd cluster, and return its command-line options."""
+        self._create()
         self._write(self._bootstrap, members)
         return self.bootstrap_options()
 
@@ -94,8 +106,11 @@ class MemberFiles:
         self._write(self._joining, members)
         return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
 
-    def record_served(self) -> None:
+    def record_served(self, generation: int = 0) -> None:
         """Record that the bootstrap or join has finished, and the peer URL that the other members now know."""
+        with suppress(OSError):
+            if self.generation() is None:
+                self._write(self._generation, str(generation))
         self._remove_markers()
         if not self._address.exists() or self.address() != self._own.member_url:
             aside = self._address.with_suffix(".new")
@@ -125,10 +140,14 @@ class MemberFiles:
         `recoveries` is how many times that command has replaced etcd, including this time. The count becomes part of
         `--initial-cluster-token`, so that the new etcd cluster's token differs from all earlier ones.
         """
-        self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._create()
         self.set_aside()
         self._write(self._recoveries, str(recoveries))
         self._write(self._bootstrap, f"{self._own}={self._own.member_url}\nobjstore-{recoveries}")
+
+    def _create(self) -> None:
+        self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.directory.mkdir(mode=0o700, exist_ok=True)
 
     def _remove_markers(self) -> None:
         self._bootstrap.unlink(missing_ok=True)

@@ -38,6 +38,7 @@ from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.auto_encryption import record_auto_encryption
 from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
+from objstore.membership.control_directory import MIRROR_COPIES
 from objstore.membership.control_store import ClusterControl
 from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
 from objstore.membership.etcd_members import EtcdMembersJob
@@ -180,6 +181,7 @@ class ClusterBackend(Backend):
             self.node.replication_status,
             self.peers.others,
             self.etcd.node.member_states,
+            lambda: MIRROR_COPIES if self.control.is_rebuilt_if_lost else 0,
         )
         survey.register(self.peers.router)
         self.tolerance = ToleranceHandler(
@@ -216,9 +218,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     is_held = etcd.node.admission is not None and await etcd.node.admission.begin()
     directories = await _open_directories(process, settings, retrying, owner, is_held=is_held)
     register_drives(peers.router, directories)
-    etcd.home.site = next(
-        (site for site in directories.listed if site.directory == settings.storage.dirs[0]), None
-    )
+    await etcd.home.open(directories.listed)
     process.readiness.step = "joining etcd"
     await etcd.node.await_admission()
     process.readiness.step = "opening the catalog"

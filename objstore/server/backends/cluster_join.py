@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-
-import aiofiles.os
 
 from objstore.cluster.cluster_time import ClusterTime, CorrectedClock
 from objstore.cluster.peers.peers import Peers
@@ -25,6 +23,7 @@ from objstore.membership.bootstrap import (
     require_no_other,
 )
 from objstore.membership.cluster_recovery import ClusterRecovery, ThisNode
+from objstore.membership.control_location import locate_control
 from objstore.membership.control_store import ClusterControl, open_cluster_control
 from objstore.membership.etcd_node import needed_program
 from objstore.membership.expulsion import enforce_expulsion
@@ -41,7 +40,6 @@ from objstore.membership.standalone_migration import standalone_store
 from objstore.membership.stored_roster import stored_roster
 from objstore.model.names import NodeId
 from objstore.server.request_path import Process
-from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["join_cluster_node"]
@@ -67,8 +65,9 @@ async def join_cluster_node(
             require_first(cluster, standalone)
             node_id = standalone.node
         had_replica = await asyncio.to_thread(had_catalog_replica, paths)
+        location = await asyncio.to_thread(locate_control, paths, node_id)
         roster, cluster_id = await asyncio.to_thread(
-            stored_roster, cluster, node_id, paths, had_replica=had_replica
+            stored_roster, cluster, node_id, paths, location, had_replica=had_replica
         )
         peers = await stack.enter_async_context(listening(cluster, roster, clock, readiness))
         peers.refresh(cluster_id)
@@ -76,12 +75,11 @@ async def join_cluster_node(
         await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
-        program = await needed_program(cluster, roster, paths[0] / FOLDER) if paths else None
-        if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
+        program = await needed_program(cluster, roster, location.member) if paths else None
+        if standalone is not None and not await asyncio.to_thread(_has_begun, paths):
             await require_no_other(cluster, peers, standalone.store_id)
-        mirror = await asyncio.to_thread(_mirror_directory, stack, paths)
         etcd = await stack.enter_async_context(
-            open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
+            open_cluster_control(cluster, peers, location, program, clock, had_part=had_replica)
         )
         etcd.report_to(readiness)
         readiness.add_notice("etcd-member", etcd.node.notice)
@@ -128,9 +126,6 @@ def _serve_recovery(
     stack.push_async_callback(recovery.close)
 
 
-def _mirror_directory(stack: AsyncExitStack, paths: Sequence[Path]) -> Path:
-    """Return the directory for the local copy of etcd. A gateway keeps it in a temporary one."""
-    if not paths:
-        return stack.enter_context(closing(ScratchFolder())).path
-    paths[0].mkdir(parents=True, exist_ok=True)
-    return paths[0]
+def _has_begun(paths: Sequence[Path]) -> bool:
+    """Return whether an earlier start has begun to turn a standalone store into a cluster."""
+    return any(os.path.isdir(path / FOLDER) for path in paths)  # noqa: PTH112 - hides all errors

@@ -110,6 +110,7 @@ class EtcdNodes:
 
     def start(self, node: NodeAddress, nodes: Sequence[NodeAddress] = ()) -> LocalMember:
         """Start a node that does not run, if need be with another list."""
+        (self._directory / str(node.port)).mkdir(0o700, parents=True, exist_ok=True)
         member = LocalMember(
             self._directory / str(node.port),
             nodes or self.nodes,

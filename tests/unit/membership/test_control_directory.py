@@ -1,67 +1,161 @@
-"""What a node does without the drive that its copy of the control store is on."""
+"""The etcd mirror and the etcd member of a node move between its drives."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 import shutil
+from contextlib import asynccontextmanager
 
 import pytest
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.drives.control_mirror import mirror_in
 from objstore.drives.directories import DataDirectory
-from objstore.membership import control_directory as control_home
-from objstore.membership.control_directory import ControlDirectory, control_task
+from objstore.membership.control_directory import ControlDirectory, control_task, mirror_file
+from objstore.membership.control_location import ControlLocation, has_member, locate_control
+from objstore.storage.drive import DriveIdentity
+from objstore.storage.layout import format_drive
+from objstore.storage.node_mark import write_node
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
 
-@pytest.mark.parametrize("is_etcd_there", [True, False])
-def test_what_is_known_survives_the_drive_that_it_is_on(tmp_path, monkeypatch, is_etcd_there):
-    """Buckets are looked up in that file: without it a node would serve nothing that is on its other drives, or elsewhere."""
-    monkeypatch.setattr(control_home, "REST_S", 0.0)
-    folder = tmp_path / "drive" / "cluster"
-    folder.mkdir(parents=True)
-    etcd, running = MemoryEtcd(), []
+class Member:
+    """Records where it runs."""
 
-    async def member():
-        running.append("etcd")
-        try:
-            await asyncio.Event().wait()
-        finally:
-            running.remove("etcd")
+    def __init__(self):
+        self.folder, self.is_serving = None, False
+
+    def start(self, folder):
+        self.folder = self.folder or folder
+
+    async def kill(self):
+        self.folder = None
+
+    def set_aside(self, folder):
+        (folder / "data").rename(folder / "lost")
+
+    def is_on(self, directory):
+        return self.folder == directory / "cluster/etcd"
+
+
+def drive(tmp_path, name, node="own"):
+    format_drive(tmp_path / name, DriveIdentity("c", name, 1))
+    write_node(tmp_path / name, "c", node)
+    return tmp_path / name
+
+
+def give_member_data(directory):
+    (directory / "cluster/etcd/data/member/wal").mkdir(parents=True)
+    (directory / "cluster/etcd/data/member/wal/0.wal").touch()
+
+
+async def until(is_so):
+    async with asyncio.timeout(30):
+        while not is_so():  # noqa: ASYNC110 - threads are at work
+            await asyncio.sleep(0.01)
+
+
+@asynccontextmanager
+async def node_on(drives, etcd, member):
+    control = EtcdMirror(
+        mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
+    )
+    following, location = control_task(control.follow), ControlLocation(drives[0], drives[0])
+    async with (
+        control,
+        following,
+        ControlDirectory(control, location, following, member) as home,
+        control_task(home.run),
+    ):
+        await control.loaded.wait()
+        await home.put(CLUSTER_KEY, b"c")
+        await home.open(DataDirectory(path, path.name, drive=object()) for path in drives)
+        yield home
+
+
+@pytest.mark.parametrize("is_etcd_there", [True, False])
+def test_a_node_without_any_drive_keeps_its_mirror(tmp_path, is_etcd_there):
+    only, etcd, member = drive(tmp_path, "a"), MemoryEtcd(), Member()
 
     async def scenario():
-        control = EtcdMirror(
-            folder / "control.sqlite", etcd, jitter=random.Random(1), on_fatal=pytest.fail
-        )
-        following, own = control_task(control.follow), control_task(member)
-        async with (
-            control,
-            following,
-            own,
-            ControlDirectory(control, folder, following, own) as home,
-        ):
-            home.site = DataDirectory(folder.parent, "drive")
-            await control.loaded.wait()
+        async with node_on([only], etcd, member) as home:
             await home.put("buckets/a", b"1")
             if not is_etcd_there:
                 etcd.go()
-            home.lose("another")
-            assert not home.was_full("drive")
-            home.lose("drive")
-            shutil.rmtree(folder)
-            while not home.was_full("drive"):  # noqa: ASYNC110 - threads are at work
-                await asyncio.sleep(0.01)
-            assert running == []
+            home.lose("a")
+            shutil.rmtree(only / "cluster")
+            await until(lambda: member.folder is None and not home.has_drive)
             assert (await home.get("buckets/a")).value == b"1"
             etcd.come()
             await home.put("buckets/b", b"2")
-            await home.adopt("drive", folder, instead_of="drive")
-            assert {item.key for item in await home.list("")} == {"buckets/a", "buckets/b"}
-            assert running == []  # the return of the drive is not written down yet
+            await home.adopt("a", only / "control.sqlite", instead_of="a")
+            assert [item.key for item in await home.list("buckets/")] == ["buckets/a", "buckets/b"]
+            assert member.folder is None, "the drive's return has not been recorded yet"
             home.join()
-            await asyncio.sleep(0)  # it begins with the next turn
-            assert running == ["etcd"]
-        assert (folder / "control.sqlite").exists()
+            await until(lambda: member.is_on(only))
 
     asyncio.run(scenario())
+    assert mirror_in(only).cluster == "c"
+
+
+def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(tmp_path):
+    drives, etcd, member = [drive(tmp_path, name) for name in "abcdefg"], MemoryEtcd(), Member()
+
+    async def scenario():
+        async with node_on(drives, etcd, member) as home:
+            await home.put("buckets/a", b"1")
+            etcd.go()
+            home.control.files.reader.close()
+            home.lose("a")
+            await until(lambda: member.is_on(drives[1]) and mirror_in(drives[5]).cluster)
+            assert (await home.get("buckets/a")).value == b"1"
+
+    asyncio.run(scenario())
+    assert [bool(mirror_in(each).cluster) for each in drives[1:]] == [True] * 5 + [False]
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_the_old_member_data_is_used_again_only_until_the_new_member_has_joined(
+    tmp_path, has_joined
+):
+    first, second = drive(tmp_path, "a"), drive(tmp_path, "b")
+    give_member_data(first)
+    member = Member()
+
+    async def scenario():
+        async with node_on([first, second], MemoryEtcd(), member) as home:
+            home.lose("a")
+            await until(lambda: member.is_on(second))
+            if has_joined:
+                give_member_data(second)
+                member.is_serving = True
+            await home.adopt("a", first / "control.sqlite", instead_of="a")
+            assert member.is_on(second if has_joined else first)
+
+    asyncio.run(scenario())
+    assert has_member(first) != has_joined
+
+
+def test_startup_finds_the_newest_mirror_and_the_member_in_any_position(tmp_path):
+    old, new, foreign = (
+        drive(tmp_path, "old"),
+        drive(tmp_path, "new"),
+        drive(tmp_path, "x", "other"),
+    )
+    bare, etcd = tmp_path / "bare", MemoryEtcd()
+    bare.mkdir()
+
+    async def fill():
+        for directory in (old, new, foreign):
+            async with node_on([directory], etcd, None):
+                pass
+
+    asyncio.run(fill())
+    give_member_data(old)
+    give_member_data(foreign)
+    for order in ([bare, foreign, old, new], [new, old, foreign, bare]):
+        assert locate_control(order, "own") == ControlLocation(mirror=new, member=old)
+    assert locate_control([foreign, bare], "own") == ControlLocation(mirror=None, member=bare)
+    assert not any(bare.iterdir())

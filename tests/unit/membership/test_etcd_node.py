@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import msgspec
 
 from objstore.cluster import nodes
+from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import Item
 from objstore.cluster.etcd.initial_members import MemberReport, MemberState
 from objstore.cluster.etcd.server_pool import ServerPool
@@ -31,9 +32,12 @@ class Subject:
         roster = Roster(address="b:9002", node_id="b", founders=founders, provisional=founders)
         self.peers = Peers(node("b"), [], roster=roster)
         self.members, self.without_program = "a", ""
-        self.node = EtcdNode(settings, self.peers, folder, had_part=False)
+        self.node = EtcdNode(settings, self.peers, had_part=False)
         self.loaded = asyncio.Event()
-        self.node.control = SimpleNamespace(loaded=self.loaded, cluster="", list=self._no_items)
+        self.node.control = SimpleNamespace(
+            loaded=self.loaded, cluster="", position=Position(), list=self._no_items
+        )
+        self.node._is_stopped = False
         self.node._member = SimpleNamespace(
             part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
         )
@@ -81,9 +85,9 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
         subject.record("abc")
         assert await target_size() == 0
         subject.loaded.set()
-        subject.node.home = SimpleNamespace(site=SimpleNamespace(drive=None))
+        subject.node.home = SimpleNamespace(is_open=False, has_drive=False)
         assert await target_size() == 0
-        subject.node.home.site.drive = object()
+        subject.node.home.is_open = True
         assert await target_size() == 3
         assert await subject.node.missing() == ("b:9002", "c:9002")
         subject.without_program = "c"

@@ -20,6 +20,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.settings import ClusterSettings
 from objstore.membership.bootstrap import KNOWN
+from objstore.membership.control_location import ControlLocation
 from objstore.membership.join import asked_by_worker, find_cluster, listening, nodes_notice
 from objstore.membership.member_watch import MemberWatch
 from objstore.membership.stored_roster import stored_roster
@@ -59,7 +60,7 @@ def secret_file(tmp_path):
 async def joined(settings, node_id, readiness=None, *, has_directories=True):
     """Run a node with empty directories up to the point where it would open its control store."""
     readiness = readiness or Readiness()
-    roster, _ = stored_roster(settings, NodeId(node_id), [], had_replica=False)
+    roster, _ = stored_roster(settings, NodeId(node_id), [], ControlLocation(), had_replica=False)
     roster.has_directories = has_directories
     async with (
         listening(settings, roster, SystemClock(), readiness) as peers,
@@ -362,7 +363,13 @@ def test_the_roster_is_read_from_the_directory_before_any_contact(tmp_path) -> N
     settings = ClusterSettings(peer_address="a:1", join=("store",))
 
     def read():
-        roster, cluster = stored_roster(settings, NodeId("a"), [tmp_path], had_replica=False)
+        roster, cluster = stored_roster(
+            settings,
+            NodeId("a"),
+            [tmp_path],
+            ControlLocation(tmp_path, tmp_path),
+            had_replica=False,
+        )
         return cluster, list(roster.founders), roster.addresses({})
 
     async def write_mirror():

@@ -45,13 +45,16 @@ def node(address, etcd, revision, peers=(), recoveries=0):
         cluster="c",
         position=Position(recoveries, 0, revision),
         is_following=False,
+        is_rebuilt_if_lost=False,
+        reconnect=lambda: None,
         revision=lambda: asyncio.sleep(0, revision),
         list=lambda _: asyncio.sleep(0, items),
     )
-    home = SimpleNamespace(control=mirror, join=lambda: None)
+    home = SimpleNamespace(control=mirror, join=lambda: None, member_folder=None)
     seat = Seat(address, None, lambda: asyncio.sleep(0, 3))
     recovery = Recovery(home, etcd, peers, SystemClock(), seat)
     client = RouterClient(router_with(recovery.register), address)
+    client.is_connected = True
     client.control_position = mirror.position
     return client
 

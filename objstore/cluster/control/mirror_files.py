@@ -1,0 +1,139 @@
+"""The files of an etcd mirror: the one that serves reads, and copies on other drives.
+
+A change is queued for the copies as soon as the first file has it, and so before it is acknowledged. A copy is therefore never
+ahead of that file, and has every acknowledged change once its queue is written. Nothing waits for a copy until it takes over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from objstore.cluster.control.lineage import ControlDump
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.replica import ControlReplica
+from objstore.cluster.control.store import Change
+from objstore.model.errors import CorruptRecord, DriveUnavailable
+
+__all__ = ["MirrorFiles"]
+
+_FLUSH_S: Final = 3.0
+
+
+class MirrorFiles:
+    """The caller must not run two of the async methods at the same time."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._replica = ControlReplica(str(path.parent), path)
+        self.reader = ControlReader(path)
+        self._copies: dict[Path, ControlReplica] = {}
+
+    def close(self) -> None:
+        self.reader.close()
+        for replica in (self._replica, *self._copies.values()):
+            replica.close()
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the last write to the first file failed."""
+        return self._replica.failure is not None
+
+    @property
+    def is_full(self) -> bool:
+        return self._replica.is_full
+
+    def failed(self) -> list[Path]:
+        files = {self._path: self._replica, **self._copies}
+        return [path for path, replica in files.items() if replica.failure is not None]
+
+    def dump(self) -> ControlDump:
+        return _dump(self.reader)
+
+    async def append(self, changes: Sequence[Change]) -> None:
+        await self._write(lambda replica: replica.append(*changes))
+
+    async def replace(self, dump: ControlDump) -> None:
+        await self._write(lambda replica: replica.load_dump(dump.items, dump.revision))
+
+    async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
+        try:
+            await write(self._replica)
+        except asyncio.CancelledError:
+            self._copy(write)  # The write to the first file goes on too.
+            raise
+        self._copy(write)
+
+    def _copy(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
+        for replica in self._copies.values():
+            if replica.failure is None:
+                write(replica)
+
+    def keep_copies(self, paths: Collection[Path]) -> list[Path]:
+        """Close the copies that are not in `paths` or have failed. Return the paths that have no copy."""
+        for path, replica in list(self._copies.items()):
+            if path not in paths or replica.failure is not None:
+                _abandon(self._copies.pop(path))
+        return [path for path in paths if path not in self._copies]
+
+    async def add_copy(self, path: Path) -> None:
+        """Raises `apsw.Error`, `OSError` or `CorruptRecord`. The copy is written in the background."""
+        known = self.dump()
+        replica = self._copies[path] = await asyncio.to_thread(_open, path)
+        replica.load_dump(known.items, known.revision)
+
+    async def move_to(self, path: Path, fetch: Callable[[], Awaitable[ControlDump]]) -> None:
+        """Make `path` the first file. If no file is readable, it gets what `fetch` returns."""
+        known = await self._readable() or await fetch()
+        is_open = path in self._copies
+        replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)
+        try:
+            await replica.load_dump(known.items, known.revision)
+            reader = ControlReader(path)
+        except BaseException:
+            replica.close()
+            raise
+        self.reader.close()
+        _abandon(self._replica)
+        self._path, self._replica, self.reader = path, replica, reader
+
+    async def _readable(self) -> ControlDump | None:
+        """Prefer a copy, because the first file is being given up."""
+        for path, replica in self._copies.items():
+            with suppress(DriveUnavailable, TimeoutError, apsw.Error, CorruptRecord):
+                async with asyncio.timeout(_FLUSH_S):
+                    await replica.flush()
+                with closing(ControlReader(path)) as reader:
+                    return _dump(reader)
+        with suppress(apsw.Error, CorruptRecord):
+            return self.dump()
+        return None
+
+
+def _dump(reader: ControlReader) -> ControlDump:
+    while True:
+        revision = reader.revision()
+        items = reader.list("", after="", limit=0)
+        if revision == reader.revision():
+            return ControlDump.of(revision, items)
+
+
+def _open(path: Path) -> ControlReplica:
+    """Open a file that is about to be overwritten. A damaged one is replaced."""
+    try:
+        return ControlReplica(str(path.parent), path)
+    except (apsw.CorruptError, apsw.NotADBError):
+        for suffix in ("", "-wal", "-shm"):
+            Path(f"{path}{suffix}").unlink(missing_ok=True)
+        return ControlReplica(str(path.parent), path)
+
+
+def _abandon(replica: ControlReplica) -> None:
+    """Close a file without writing to its drive."""
+    replica.failure = replica.failure or DriveUnavailable("the mirror has left this drive")
+    replica.close()
