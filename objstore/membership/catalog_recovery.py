@@ -1,8 +1,9 @@
 """The catalog recovery plan: which metadata partitions have lost their majority, and which replica continues each. Pure.
 
 The most advanced surviving log decides, as in a leader takeover. If a majority of its voters survives, the partition has all
-acknowledged writes and is left alone. Otherwise that log's replica becomes the only voter. A partition without any surviving
-replica restarts empty, because it would otherwise block listings, the sweep and the rebalancer for ever.
+acknowledged writes and is left alone. Otherwise that log's replica becomes the only voter. The log may be a learner's, or a copy
+that is not in service. A partition without any surviving log restarts empty, because it would otherwise block listings, the sweep
+and the rebalancer for ever.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ class CatalogPlan:
     """The partitions of `restarts` that have no surviving replica."""
     overruled: dict[ReplicaId, NodeId] = field(default_factory=dict)
     """The missing voters of these partitions, with the nodes that had them."""
+    sources: dict[PartitionId, ReplicaId] = field(default_factory=dict)
+    """The most advanced log of every partition that has one."""
 
 
 def plan_catalog(
@@ -47,14 +50,15 @@ def plan_catalog(
     assigned: Mapping[PartitionId, int],
     *,
     leaving: Collection[ReplicaId] = (),
+    copies: Collection[ReplicaId] = (),
 ) -> CatalogPlan:
     """Plan from the `logs` of all surviving drives, the metadata `rings` (newest last), and the `assigned` epochs.
 
-    `logs` must not be empty. Empty partitions avoid the `leaving` drives.
+    `logs` must not be empty. Empty partitions avoid the `leaving` drives. The logs named in `copies` are no part of a majority.
     """
     plan = CatalogPlan()
     nodes = {ReplicaId(member.drive): member.node for ring in rings for member in ring.members}
-    hosts = sorted(logs.keys() - set(leaving)) or sorted(logs)
+    hosts = sorted(logs.keys() - {*leaving, *copies}) or sorted(logs.keys() - {*copies} or logs)
     for partition in map(PartitionId, range(rings[-1].partitions_count)):
         ends = {
             replica: end
@@ -63,9 +67,10 @@ def plan_catalog(
         }
         epoch = assigned.get(partition, 0)
         if ends:
-            best, end = max(ends.items(), key=lambda item: item[1][:2])
+            best, end = max(ends.items(), key=lambda item: (*item[1][:2], item[0] not in copies))
+            plan.sources[partition] = best
             voters: Collection[ReplicaId] = end.membership.voters
-            if end.epoch and end.epoch % EPOCH_STEP == 0:
+            if end.epoch and end.epoch % EPOCH_STEP == 0 and best not in copies:
                 # An interrupted recovery has forced this replica, which has not led since.
                 plan.restarts[partition] = Restart(best, Epoch(end.epoch))
                 continue

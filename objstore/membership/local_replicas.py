@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
 from typing import Final
+
+import apsw
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Epoch, ReplicaId
 from objstore.drives.directories import DataDirectories
 from objstore.drives.replica_stores import ReplicaStores
+from objstore.membership.catalog_copies import import_partitions
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -22,14 +27,19 @@ from objstore.rpc.router import Router
 from objstore.service.bucket_settings import SettingsPropagation
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
+from objstore.tasks import shielded
 
-__all__ = ["FORCE", "OPEN_BUCKETS", "STORES", "LocalReplicas"]
+__all__ = ["FORCE", "IMPORT", "OPEN_BUCKETS", "STORES", "LocalReplicas"]
 
 STORES: Final = "metadata/stores/"
 """The key prefix of the control store items that record which drives have had a catalog file."""
 
 FORCE: Final = Method[dict[ReplicaId, dict[PartitionId, Epoch]], None]("recovery.force", 30.0)
 """Makes each of these local replicas the only voter of its partitions."""
+IMPORT: Final = Method[tuple[str, dict[PartitionId, Epoch]], tuple[ReplicaId, list[PartitionId]]](
+    "recovery.import", 1_500.0
+)
+"""Like `FORCE`, for a catalog file that is not in service. Returns the replica that took over, and the unreadable partitions."""
 OPEN_BUCKETS: Final = Method[None, None]("recovery.open_buckets", 600.0)
 """Creates the bucket partitions that the surviving replicas lack. Existing ones are not changed."""
 _BUCKETS_AT_ONCE: Final = 16
@@ -50,6 +60,7 @@ class LocalReplicas(ReplicaStores):
     def register(self, router: Router) -> None:
         """Serve the catalog steps of `cluster recover`, also while the node waits for leaders."""
         router.register(FORCE, self._force)
+        router.register(IMPORT, lambda request: self._import(*request))
         router.register(OPEN_BUCKETS, self._open_buckets)
 
     async def _force(self, request: dict[ReplicaId, dict[PartitionId, Epoch]]) -> None:
@@ -59,6 +70,30 @@ class LocalReplicas(ReplicaStores):
                 raise Unavailable("the catalog of a drive is not open", drive=replica)
             await stores[replica].force(epochs)
         self.node.host.find_members()
+
+    async def _import(
+        self, source: str, epochs: dict[PartitionId, Epoch]
+    ) -> tuple[ReplicaId, list[PartitionId]]:
+        usable = {store.replica for store in self.node.host.stores if store.is_usable}
+        site = next(
+            (each for each in self._sites.listed if ReplicaId(each.drive_id) in usable), None
+        )
+        if site is None:
+            raise Unavailable(f"the node with {source} needs a working drive to copy it to")
+        replica, target = ReplicaId(site.drive_id), site.directory / CATALOG_FILE_NAME
+        self.leave(site.drive_id, Unavailable("the catalog is being recovered"))
+        while not self.is_released(site.drive_id):  # noqa: ASYNC110 - a thread has no event
+            await asyncio.sleep(0.05)
+        unreadable: list[PartitionId] = []
+        copy = partial(import_partitions, Path(source), target, replica, epochs, self.permit)
+        try:
+            await shielded(asyncio.to_thread(lambda: unreadable.extend(copy())))
+        except (apsw.Error, OSError) as error:
+            raise Unavailable(f"{source} cannot be copied to {target}: {error}") from error
+        finally:
+            if all(store.replica != replica for store in self.node.host.stores):
+                self.join(site, is_new=False)
+        return replica, unreadable
 
     async def _open_buckets(self, _request: None) -> None:
         catalog, ids, after = self.node.catalog, Ids(os.urandom), ""

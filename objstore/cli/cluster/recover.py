@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.backup import time_of
+from objstore.membership.catalog_copies import ShardLoss
 from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
 from objstore.membership.recovery import RECOVER
 from objstore.model.errors import Unavailable
@@ -85,6 +86,8 @@ def plan_lines(plan: RecoveryReport) -> Iterator[str]:
         yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with empty directories."
     if plan.forced_partitions:
         yield f"  Recover {counted(plan.forced_partitions, 'metadata partition')} from the most advanced surviving replica."
+    for copy in plan.copies:
+        yield f"  Use the catalog in {copy}, which is not in service but has the latest writes that survive."
     if plan.empty_partitions:
         yield f"  Recreate {counted(plan.empty_partitions, 'metadata partition')} empty, because no replica survives."
     yield from _loss_lines(plan)
@@ -100,9 +103,13 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
         )
     if report.forced_partitions:
         yield (
-            "MAY BE MISSING: writes and deletes that only the lost nodes received. These are the last ones before the loss, "
-            "or all since a survivor went offline. Objects whose data was only on the lost nodes are listed but unreadable."
+            "MAY BE MISSING: writes and deletes that only the lost replicas received. These are the last ones before the loss, "
+            "or all since a survivor went offline."
         )
+    if report.shard_loss is not None:
+        yield from _shard_lines(report.shard_loss)
+    elif report.lost_nodes:
+        yield "UNKNOWN: how many objects need the shards of the removed nodes. Erasure-coded objects may become unreadable."
     if report.empty_partitions:
         yield (
             f"LOST: all objects and uploads in {counted(report.empty_partitions, 'metadata partition')}. Their names are "
@@ -114,6 +121,25 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
         yield "Every node responded, so nothing that was acknowledged is missing."
 
 
+def _shard_lines(loss: ShardLoss) -> Iterator[str]:
+    about = "about " if loss.is_estimate else ""
+    if loss.objects:
+        yield (
+            f"LOST: {about}{counted(loss.objects, 'object')} with too few copies or erasure-coded shards on the other nodes, "
+            "counting versions and open uploads. They stay listed but unreadable. To keep them, start a lost node with its "
+            "disks instead, on another machine if necessary."
+        )
+        for node, count in loss.by_node.items():
+            yield f"  {node} holds shards of {about}{counted(count, 'such object')}."
+    elif not loss.uncounted_partitions:
+        yield f"No object {'in a sample ' * loss.is_estimate}needs the shards of {', '.join(loss.by_node)}."
+    if loss.uncounted_partitions:
+        yield (
+            f"UNKNOWN: how many objects in {counted(loss.uncounted_partitions, 'metadata partition')} need the shards of "
+            f"{', '.join(loss.by_node)}. A catalog is damaged, or its node runs an older release."
+        )
+
+
 def result_lines(report: RecoveryReport) -> Iterator[str]:
     """Yield the output lines that report the outcome of `cluster recover` and the operator's next steps."""
     if report.is_dry_run:
@@ -121,13 +147,10 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
         return
     if report.rebuilds_etcd:
         yield "etcd was rebuilt. The other nodes join it automatically."
-    if report.rebuilds_etcd and report.obstacle:
-        yield (
-            "The catalog is not recovered yet. A drive or node that you have replaced can register only now: wait for that, and "
-            "repeat the command. Omit --without for a node whose replacement is running."
-        )
+    if report.obstacle:
+        yield "The catalog is not recovered yet. Remove the obstacle above, and repeat the command."
     if report.changes_catalog and not report.obstacle:
-        yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until you replace the lost nodes:"
-        yield "  1. Start each replacement with empty directories, unless it is running."
+        yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until it is rebuilt:"
+        yield "  1. Replace each lost node or drive with empty directories, unless you have done that."
         yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
         yield "  3. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."

@@ -38,6 +38,7 @@ from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.auto_encryption import record_auto_encryption
 from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
+from objstore.membership.cluster_recovery import emptied_partitions
 from objstore.membership.control_directory import MIRROR_COPIES
 from objstore.membership.control_store import ClusterControl
 from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
@@ -168,6 +169,7 @@ class ClusterBackend(Backend):
         check.register(peers.router)
         self._serve_tolerance()
         self.diagnosis.cluster_checks.append(self.changes.problems)
+        self.diagnosis.cluster_checks.append(partial(emptied_partitions, self.control))
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)

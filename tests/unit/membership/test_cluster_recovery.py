@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import closing
 from types import SimpleNamespace
 
+import apsw
 import msgspec
 import pytest
 
@@ -14,21 +16,28 @@ from objstore.clock import SystemClock
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import REMOVED, STORAGE, NodeRecord, list_nodes, record_node
+from objstore.drives.directories import DataDirectory
 from objstore.membership import cluster_recovery
+from objstore.membership.catalog_copies import ShardLoss
 from objstore.membership.cluster_recovery import (
     PENDING_KEY,
     ClusterRecovery,
     RecoverCommand,
     RecoveryReport,
     ThisNode,
+    emptied_partitions,
 )
 from objstore.membership.expulsion import EXPELLED
 from objstore.membership.local_replicas import LocalReplicas
 from objstore.membership.recovery import RECOVER, Recovered, Recovery, Seat
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.rpc.router import Router
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
+from objstore.storage import DriveIdentity
+from objstore.storage.layout import QUARANTINE_NAME, replace_identity
+from objstore.storage.node_mark import write_node
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import PARTITIONS, make_small, open_nodes
 from tests.kit.fakes.router_client import RouterClient
@@ -39,12 +48,14 @@ BUCKET = bucket_record()
 @pytest.fixture(autouse=True)
 def small(monkeypatch):
     make_small(monkeypatch)
-    # The directory `n0` holds the drive `r0`.
-    monkeypatch.setattr(
-        cluster_recovery,
-        "read_identity",
-        lambda path: SimpleNamespace(drive_id=f"r{path.name[1:]}"),
-    )
+    monkeypatch.setattr(cluster_recovery, "_SETTLE_POLL_S", 0.01)
+
+
+def label(directory, node):
+    """Make a directory the drive of a node."""
+    directory.mkdir(exist_ok=True)
+    replace_identity(directory, DriveIdentity("cluster", node.replica, 0))
+    write_node(directory, "cluster", node.name)
 
 
 async def prepare(group):
@@ -60,9 +71,11 @@ async def prepare(group):
         seat = Seat(node.name, None, lambda: asyncio.sleep(0, 3))
         home = SimpleNamespace(control=node.control)
         Recovery(home, group.etcd, peers, clock, seat).register(node.router)
-        sites = SimpleNamespace(clock=clock, listed=[])
+        label(home := group.directory / node.name, node)
+        listed = [DataDirectory(home, node.replica, drive=object())]
+        sites = SimpleNamespace(clock=clock, listed=listed)
         LocalReplicas(node.node, node.control, sites).register(node.router)
-        local = ThisNode(node.name, node.name, [group.directory / node.name], node.router)
+        local = ThisNode(node.name, node.name, [home, home.with_suffix(".slot")], node.router)
         ClusterRecovery(local, peers, node.control, None).register()
     catalog, kit = group.nodes[0].catalog, CommandKit(BUCKET.bucket_id)
     await BucketRegistry(control, catalog, Ids(os.urandom)).publish(BUCKET, kit.at)
@@ -139,10 +152,70 @@ def test_buckets_are_usable_after_their_partitions_restart_empty(tmp_path):
         report, text = await recover(survivor, "n0", "n1", "n2")
         assert (report.empty_partitions, report.forced_partitions) == (PARTITIONS, 0)
         assert f"LOST: all objects and uploads in {PARTITIONS} metadata partitions" in text
+        (problem,) = await emptied_partitions(survivor.control)
+        assert f"{PARTITIONS} metadata partitions empty" in problem.text
         await survivor.catalog.submit(BUCKET, b"new", kit.put(b"new", b"x"))
         assert (await survivor.catalog.usage(BUCKET)).objects == 1
 
     play(tmp_path, scenario, count=4)
+
+
+@pytest.mark.parametrize("place", ["quarantined", "misplaced", "damaged"])
+def test_a_copy_that_is_not_in_service_continues_its_partitions(tmp_path, place):
+    """`n3` never had a replica. With a damaged copy, it falls back to an older one."""
+
+    def copy(node, folder, name):
+        folder.mkdir(exist_ok=True)
+        with closing(apsw.Connection(str(tmp_path / node.name / CATALOG_FILE_NAME))) as file:
+            file.execute("VACUUM INTO ?", (str(folder / name),))
+        return folder / name
+
+    async def scenario(group, kit):
+        first, second, third, survivor = group.nodes
+        quarantine = tmp_path / "n3" / QUARANTINE_NAME
+        await third.end()
+        await first.catalog.submit(BUCKET, b"old", kit.put(b"old", b"earlier"))
+        copy(first, quarantine, f"r0-{CATALOG_FILE_NAME}")
+        await first.catalog.submit(BUCKET, b"old", kit.put(b"old", b"latest"))
+        await first.end()
+        await second.end()
+        if place == "misplaced":
+            label(tmp_path / "n3.slot", second)
+            newest = copy(second, tmp_path / "n3.slot", CATALOG_FILE_NAME)
+        else:
+            newest = copy(second, quarantine, f"r1-{CATALOG_FILE_NAME}")
+        if place == "damaged":
+            with closing(apsw.Connection(str(newest))) as file, newest.open("r+b") as raw:
+                page = file.execute("SELECT rootpage FROM sqlite_schema WHERE name='objects'").get
+                raw.seek((page - 1) * file.pragma("page_size"))
+                raw.write(b"\xff" * 64)
+        group.members = [survivor]
+        report, text = await recover(survivor, "n0", "n1", "n2")
+        assert (report.empty_partitions, report.forced_partitions) == (0, PARTITIONS)
+        assert f"Use the catalog in n3 {newest}" in text
+        assert newest.exists() == (place != "misplaced")  # It must not return as a voter.
+        found = (await survivor.catalog.find(BUCKET, b"old")).version.body.data
+        assert found == (b"earlier" if place == "damaged" else b"latest")
+        await survivor.catalog.submit(BUCKET, b"new", kit.put(b"new", b"x"))
+        assert (await survivor.catalog.usage(BUCKET)).objects == 2
+        for store in survivor.host.stores:
+            await store.close()
+
+    play(tmp_path, scenario, count=4)
+
+
+@pytest.mark.parametrize(
+    ("loss", "words"),
+    [
+        (ShardLoss(by_node={"b": 0}), "No object needs the shards of b."),
+        (ShardLoss(objects=9, by_node={"b": 7}, is_estimate=True), "b holds shards of about 7"),
+        (ShardLoss(by_node={"b": 0}, uncounted_partitions=2), "UNKNOWN: how many objects in 2"),
+        (None, "UNKNOWN: how many objects need"),
+    ],
+)
+def test_the_plan_says_how_certain_its_count_of_lost_objects_is(loss, words):
+    plan = RecoveryReport(source="", items=0, not_heard=(), lost_nodes=("b",), shard_loss=loss)
+    assert words in "\n".join(cli.plan_lines(plan))
 
 
 def test_an_older_node_only_rebuilds_etcd(monkeypatch):

@@ -7,12 +7,12 @@ import asyncio
 import msgspec
 import pytest
 
-from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.rings import METADATA_RINGS, ring_key
 from objstore.consensus import Membership
 from objstore.membership.catalog_recovery import EPOCH_STEP, Restart, plan_catalog
-from objstore.membership.recovery_plan import NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.membership.recovery_plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
@@ -111,6 +111,28 @@ def test_a_replica_that_may_come_back_is_not_overruled(surveys, obstacle):
     plan = plan_recovery(control(), surveys, [], ["c"])
     assert obstacle in plan.obstacle
     assert plan == RecoveryPlan(obstacle=plan.obstacle)
+
+
+def test_a_learner_with_the_latest_log_continues_a_partition():
+    members = Membership(tuple("abc"), tuple("de"))
+    logs = {"c": {0: LogEnd(1, 4, members)}, "d": {0: LogEnd(1, 5, members)}}
+    assert plan_catalog(logs, [RING], {}).restarts == {0: Restart("d", EPOCH_STEP)}
+
+
+def test_a_blank_filesystem_has_replaced_its_drive_but_a_bare_mount_point_has_not():
+    """While etcd is down, a node cannot record the replacement."""
+    for inode, is_replaced in ((0, True), (77, False)):
+        waiting = NodeSurvey("b:1", "node-b", {}, vacant={"/mnt": inode})
+        plan = plan_recovery(control(), [A, waiting], [], ["c"])
+        assert (plan.is_settling, not plan.obstacle) == (is_replaced, is_replaced)
+
+
+def test_an_outdated_copy_is_no_part_of_a_majority_but_may_be_the_best_log():
+    file = CatalogFile("/mnt/catalog", "b", 6, log("abc", entry=9))
+    store = control() | {RUNS: msgspec.json.encode(Runs(7, {"b": 7}))}
+    plan = plan_recovery(store, [A, NodeSurvey("b:1", "node-b", {}, [file])], [], ["c"])
+    assert plan.catalog.restarts == {0: Restart("b:1 /mnt/catalog", EPOCH_STEP)}
+    assert plan.to_set_aside == [("b:1", file)]
 
 
 def test_a_lost_minority_is_neither_removed_nor_expelled():
