@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -14,22 +14,21 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.control.store import ControlStore
 from objstore.drives.directories import DataDirectories
-from objstore.drives.published import PublishedDirectory
+from objstore.drives.inventory import DriveInventory, KnownDrive
 from objstore.jobs.rebalance_progress import read_progress, space_advice
 from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
-from objstore.observability.metrics import Metrics
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import Drives
 from objstore.replication.scheme import write_quorum
-from objstore.storage import Drive as StoreDrive
+from objstore.storage.drive import DriveUsage
 
 __all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
 
 _ARCS_SHOWN: Final = 256
 _TIMEOUT_S: Final = 2.0
-_NO_USAGE: Final = {"size_bytes": 0, "free_bytes": 0, "reserve_bytes": 0, "errors": 0}
+_NO_USAGE: Final = DriveUsage(0, 0, 0, 0, 0, 0)
 
 
 class Drive(msgspec.Struct, frozen=True):
@@ -49,6 +48,13 @@ class Drive(msgspec.Struct, frozen=True):
     """Errors since the drive was opened."""
     node: str = ""
     """The node's address, which also prefixes `directory`; empty for drives of the responding node."""
+    drive_id: str = ""
+    is_full: bool = False
+    """It is out of space or inodes."""
+    mark: str = ""
+    """`catalog` if it gets no catalog replicas, `out` if it gets no shards either, or `retired`. Otherwise empty."""
+    next_step: str = ""
+    """What happens next to an offline or retired drive, and when."""
 
 
 class RingShape(msgspec.Struct, frozen=True):
@@ -77,6 +83,8 @@ class Cluster(msgspec.Struct, frozen=True):
     """Current problems by subject, with the recommended action."""
     drives: list[Drive]
     ring: RingShape
+    released: list[Drive] = []
+    """The retired drives that are empty and can be pulled. They are not in `drives`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -84,13 +92,12 @@ class StoreView:
     """Describes the store as this node sees it."""
 
     directories: DataDirectories
-    remote_directories: Callable[[], Sequence[PublishedDirectory]]
+    inventory: DriveInventory
     drives: Drives
     """The drives of all nodes."""
     rings: DataRings
     is_reduced: bool
     readiness: Readiness
-    metrics: Metrics
     control: ControlStore
 
     def operations(self) -> Iterator[Operation]:
@@ -106,6 +113,7 @@ class StoreView:
     async def _cluster(self, _: AdminPrincipal, __: Nothing) -> Cluster:
         scheme = self.rings.schemes.of_class(is_reduced=self.is_reduced)
         readiness = self.readiness
+        await self.inventory.work()
         return Cluster(
             cluster_id=self.directories.cluster_id,
             node_id=self.directories.node_id,
@@ -115,6 +123,7 @@ class StoreView:
             problems={**readiness.problems(), **readiness.notices(), **await self._rebalance()},
             drives=await self.list_drives(),
             ring=_shape(self.rings.current.widest),
+            released=[await self._drive(one) for one in self.inventory.all() if one.is_released],
         )
 
     async def _rebalance(self) -> dict[str, str]:
@@ -128,37 +137,31 @@ class StoreView:
 
     async def list_drives(self) -> list[Drive]:
         """Return the drives of all nodes."""
-        return [*self._drives(), *await self._remote_drives()]
+        return list(await asyncio.gather(*map(self._drive, self.inventory.counted())))
 
-    def _drives(self) -> list[Drive]:
-        """Return the local drives with the usage that was last polled."""
-        names = ("size_bytes", "free_bytes", "reserve_bytes", "errors")
-        usage = {name: self.metrics.value(f"objstore_drive_{name}") for name in names}
-        sites = self.directories
-        found = [
-            (site.slot, site.path, site.drive is not None, site.cause) for site in sites.listed
-        ]
-        found += [
-            (slot, path, False, sites.offline.get(path, ""))
-            for slot, path in sites.unlisted.items()
-        ]
-        return [
-            Drive(
-                slot=slot,
-                directory=path,
-                is_up=is_up,
-                cause=cause,
-                node="",
-                **{name: int(values.get(slot, 0)) for name, values in usage.items()},
-            )
-            for slot, path, is_up, cause in found
-        ]
-
-    async def _remote_drives(self) -> list[Drive]:
-        """Return the drives of other nodes, each with the address of its node."""
-        drives, sites = self.drives, self.remote_directories()
-        return list(
-            await asyncio.gather(*(_remote_drive(drives[site.slot], site) for site in sites))
+    async def _drive(self, known: KnownDrive) -> Drive:
+        """A local drive has the usage that was last polled. A remote one is queried, and is offline if it does not respond."""
+        cause, usage = known.cause, self.inventory.usages().get(known.slot, _NO_USAGE)
+        if not known.is_local:
+            try:
+                async with asyncio.timeout(_TIMEOUT_S):
+                    usage = _NO_USAGE if cause else await self.drives[known.slot].usage()
+            except (ObjstoreError, TimeoutError, KeyError) as error:
+                cause, usage = getattr(error, "message", "") or "no response", _NO_USAGE
+        return Drive(
+            slot=known.slot,
+            directory=known.path if known.is_local else known.name,
+            is_up=not cause,
+            cause=cause,
+            size_bytes=usage.total_bytes,
+            free_bytes=usage.free_bytes,
+            reserve_bytes=usage.reserve_bytes,
+            errors=usage.errors_count,
+            node="" if known.is_local else known.address,
+            drive_id=known.drive_id,
+            is_full=not cause and bool(usage.shortage),
+            mark=known.mark,
+            next_step=self.inventory.next_step(known),
         )
 
 
@@ -171,26 +174,4 @@ def _shape(ring: Ring) -> RingShape:
         width=ring.width,
         homes=[list(row) for row in rows[::step]],
         slots=[member.drive for member in ring.members],
-    )
-
-
-async def _remote_drive(drive: StoreDrive, site: PublishedDirectory) -> Drive:
-    """Query the usage of a remote drive. One that does not respond is reported as offline."""
-    node = site.directory.partition(" ")[0]
-    try:
-        async with asyncio.timeout(_TIMEOUT_S):
-            usage = await drive.usage()
-    except (ObjstoreError, TimeoutError) as error:
-        cause = site.cause or getattr(error, "message", "") or "no response"
-        return Drive(site.slot, site.directory, is_up=False, cause=cause, node=node, **_NO_USAGE)
-    return Drive(
-        site.slot,
-        site.directory,
-        is_up=True,
-        cause="",
-        size_bytes=usage.total_bytes,
-        free_bytes=usage.free_bytes,
-        reserve_bytes=usage.reserve_bytes,
-        errors=usage.errors_count,
-        node=node,
     )

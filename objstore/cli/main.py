@@ -123,13 +123,16 @@ SECTIONS: Final = {
     "Buckets": "bucket search share watch import lifecycle report target warehouse",
     "Access": "user key policy access account ldap",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
-    "Maintenance": "job scrub check locate capacity cluster bench",
+    "Maintenance": "job drive scrub check locate capacity cluster bench",
 }
 """The commands in each section of the help."""
 _LAZY_COMMANDS: Final = {
     **{name: name for name in ("backup", "capacity", "clock", "minio", "scrub", "server", "watch")},
     **{name: f"admin.{name}" for name in ("ldap", "lifecycle", "pitr", "replication", "tolerance")},
-    **{name: f"admin.{name}s" for name in ("bucket", "job", "report", "snapshot", "target")},
+    **{
+        name: f"admin.{name}s"
+        for name in ("bucket", "drive", "job", "report", "snapshot", "target")
+    },
     **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
     **dict.fromkeys(("explain", "locate", "search", "share", "status"), "admin.api_commands"),
     **dict.fromkeys(("master-key", "master-keys"), "master_keys"),

@@ -11,7 +11,16 @@ from typing import Final, TypeAlias
 from objstore.cluster.control.store import ControlStore
 from objstore.model.names import DriveId
 
-__all__ = ["CATALOG", "MARKS", "OUT", "RETIRED", "Marks", "read_marks", "write_mark"]
+__all__ = [
+    "CATALOG",
+    "MARKS",
+    "OUT",
+    "RETIRED",
+    "Marks",
+    "keep_retired",
+    "read_marks",
+    "write_mark",
+]
 
 MARKS: Final = "drive-marks/"
 """Key prefix of the marks. The drive ID follows it."""
@@ -36,3 +45,9 @@ async def write_mark(control: ControlStore, drive: DriveId, mark: str) -> None:
         await control.put(MARKS + drive, mark.encode())
     else:
         await control.delete(MARKS + drive)
+
+
+async def keep_retired(control: ControlStore, former: DriveId, drive: DriveId) -> None:
+    """Keep a disk retired when it gets a new ID, as it does after a failure of its filesystem."""
+    if former and (await read_marks(control)).get(former) == RETIRED:
+        await write_mark(control, drive, RETIRED)

@@ -80,7 +80,7 @@ class DetectorSettings:
     If this were less than four heartbeat intervals, a few lost packets would cause leader changes.
     """
     out_ms: int = 15 * 60 * 1_000
-    """The time without a heartbeat after which a peer is marked OUT and its data is rebuilt. Keep it longer than a reboot."""
+    """The time without a heartbeat after which a peer is shown as OUT. Its data moves after `node_out_after_s`."""
     stretch_max: float = 2.0
     """The maximum factor by which the timeouts `suspect_ms` and `down_ms` are extended for a peer with irregular heartbeats."""
     phi_suspect: float = 8.0

@@ -399,6 +399,13 @@ class StorageSettings:
         danger="A client cannot resume an aborted upload. The time counts from the start of the last complete part, so it must "
         "exceed the time that two parts can take.",
     )
+    drive_out_after_s: float = shared(
+        Kind.SECONDS,
+        "How long a drive may be offline before it is marked out and its shards are rebuilt on the other drives. 0 means never. "
+        "Its catalog replicas move after 1 minute, or after this time if that is shorter.",
+        default=600.0,
+        danger="Until its shards are rebuilt, objects survive one failure less.",
+    )
     sweep_age_s: float = shared(
         Kind.SECONDS,
         "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "
@@ -662,6 +669,12 @@ class ClusterSettings:
         "The failure zone of this node, such as a rack or a room. Copies, shards and catalog replicas are spread over the zones. "
         "Changing it moves data. Without it a node keeps its last zone; a node that never had one is in `zone-1`.",
         default="",
+    )
+    node_out_after_s: float = shared(
+        Kind.SECONDS,
+        "How long a node may be offline before it is marked out and its data is rebuilt on the other nodes. 0 means never.",
+        default=900.0,
+        danger="If a reboot takes longer, the node's data moves away and back again.",
     )
 
 

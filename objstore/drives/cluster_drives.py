@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol
 
@@ -113,6 +112,11 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         """Return the data directories of all other nodes, for display. Each path is prefixed with its node's address."""
         return [entry for node in self._nodes.values() for entry in node.describe()]
 
+    def lists(self) -> dict[NodeId, Sequence[PublishedDirectory]]:
+        """Return the drive lists of the other nodes that respond."""
+        nodes = self._nodes.values()
+        return {n.peer.node_id: n.published for n in nodes if n.is_polled and n.is_reachable}
+
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the remote drives that are in service on a reachable node."""
         self._merge()
@@ -153,9 +157,11 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 await self._refresh(node)
 
     async def _refresh(self, node: _Node) -> None:
-        with suppress(ObjstoreError):
+        try:
             if await node.poll():
                 self._merge()
+        except ObjstoreError:
+            node.is_polled = False
 
     def _merge(self) -> None:
         """Rebuild the map of remote drives from the nodes' drive lists. If two nodes list a drive, an online entry wins."""
@@ -172,11 +178,11 @@ class _Node:
         self._store = store
         self.peer = peer
         self._detector = detector
-        self._published: Sequence[PublishedDirectory] = ()
+        self.published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
         self._was_reachable = False
         self.is_polled = False
-        """Whether the node has ever returned its drive list."""
+        """Whether the last request for the node's drive list succeeded."""
 
     @property
     def is_reachable(self) -> bool:
@@ -190,7 +196,7 @@ class _Node:
 
     @property
     def has_offline_drive(self) -> bool:
-        return any(entry.cause for entry in self._published)
+        return any(entry.cause for entry in self.published)
 
     @property
     def health(self) -> Health:
@@ -200,21 +206,21 @@ class _Node:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive's new ID counts as a change."""
         published = await DIRECTORIES.call(self.peer, self._store)
         self.is_polled = True
-        if published == self._published:
+        if published == self.published:
             return False
-        known = {entry.slot: entry for entry in self._published}
+        known = {entry.slot: entry for entry in self.published}
         self._drives = {
             entry.slot: self._drives[entry.slot]
             if known.get(entry.slot) == entry
             else self._drive(entry)
             for entry in published
         }
-        self._published = published
+        self.published = published
         return True
 
     def describe(self) -> Iterator[PublishedDirectory]:
         """Yield the node's drives for display, with the node's address before each path."""
-        for entry in self._published:
+        for entry in self.published:
             where = f"{self.peer.address} {entry.directory}"
             yield msgspec.structs.replace(entry, directory=where)
 

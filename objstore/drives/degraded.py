@@ -35,6 +35,10 @@ class Availability(NamedTuple):
 
     This number sets the write quorum. It can be lower than the configured tolerance.
     """
+    healed: int = 0
+    """The offline directories whose data was rebuilt on the others."""
+    falls_back: bool = False
+    """Whether large objects are stored as copies if their scheme lacks drives."""
 
 
 def unavailable_reason(state: Availability) -> str:
@@ -76,9 +80,9 @@ def _failing(
     online = state.directories - state.offline
     if online < write_quorum(scheme_of_small(scheme), state.tolerance):
         yield f"objects larger than {inline_limit_bytes} bytes cannot be written"
-    elif online < write_quorum(scheme, state.tolerance):
+    elif online < write_quorum(scheme, state.tolerance) and not state.falls_back:
         yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
-    if state.offline > scheme_of_class(scheme, is_reduced=is_reduced).m:
+    if state.offline - state.healed > scheme_of_class(scheme, is_reduced=is_reduced).m:
         yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"
 
 

@@ -29,6 +29,7 @@ from msgspec import Struct
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.drive_marks import keep_retired
 from objstore.cluster.drive_records import (
     DRIVES,
     RUNS,
@@ -72,8 +73,9 @@ from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
 from objstore.tasks import shielded
 
-__all__ = ["DataDirectories", "DataDirectory"]
+__all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
 
+UNLISTED = "belongs to the store, but was not listed at startup"
 _NO_DRIVE = DriveId("")
 _DATABASES = (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
 _DATABASE_SUFFIXES = ("", "-wal", "-shm", "-journal")
@@ -93,6 +95,8 @@ class DataDirectory(Struct):
     inode: int = 0
     replaces: DriveId = _NO_DRIVE
     """ID of the old drive that this directory's drive is replacing; empty once the replacement is complete."""
+    former_id: DriveId = _NO_DRIVE
+    """The ID that the same disk had before it was reinitialized, until the new ID is recorded."""
     failed_mount: FailedMount | None = None
     """The retry policy for this directory while it is offline after a filesystem error; None otherwise."""
     failures: int = 0
@@ -167,9 +171,7 @@ class DataDirectories:
     @property
     def offline(self) -> Mapping[str, str]:
         """A map from the path of each offline directory to the reason why it is offline."""
-        unlisted = dict.fromkeys(
-            self.unlisted.values(), "belongs to the store, but was not listed at startup"
-        )
+        unlisted = dict.fromkeys(self.unlisted.values(), UNLISTED)
         return unlisted | {
             data_dir.path: data_dir.cause for data_dir in self.listed if data_dir.drive is None
         }
@@ -363,6 +365,8 @@ class DataDirectories:
             data_dir.is_suspect,
             self.node_id,
         )
+        await keep_retired(control, data_dir.former_id, data_dir.drive_id)
+        data_dir.former_id = _NO_DRIVE
         data = msgspec.json.encode(record)
         item = await control.get(DRIVES + data_dir.drive_id)
         if item is None or item.value != data:
@@ -408,6 +412,7 @@ class DataDirectories:
         that the control store does not know, which is treated as new. Raises `DriveUnavailable`.
         """
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
+        data_dir.former_id = data_dir.former_id or data_dir.drive_id
         # Remove each database before its WAL: a WAL without its database is ignored.
         names = [name + end for name in _DATABASES for end in _DATABASE_SUFFIXES]
         if data_dir.is_suspect and not data_dir.is_damaged:

@@ -1,6 +1,6 @@
 """The replicated catalog of a standalone node with three or more directories: each holds one catalog file (`ReplicaStore`).
 
-The metadata ring assigns three or five drives to each partition. The ring changes when a drive is added or permanently removed,
+The metadata ring assigns three or five drives to each partition. The ring changes when a drive is added, marked or removed,
 or when the number of drive failures to tolerate changes. `LocalCoordinator` then moves the replicas.
 """
 
@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring, read_rings
 from objstore.cluster.tolerance import domains_needed, read_tolerance
@@ -55,7 +56,6 @@ class NodeReplicas(ReplicaStores):
         self._keeps_ring = keeps_ring
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
-        self.coordinator.away = frozenset(map(ReplicaId, unlisted))
         self.catalog = ReplicatedCatalog(self.coordinator)
         super().__init__(self.coordinator, LocalTransport())
 
@@ -89,6 +89,10 @@ class NodeReplicas(ReplicaStores):
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
         rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
+        # A marked drive may return, so it keeps its vote until another replica has taken over.
+        self.coordinator.away = frozenset(
+            map(ReplicaId, (*self._unlisted, *await read_marks(self._control)))
+        )
         self.coordinator.want(_replicas(self._ring))
         has_others = len(self._ring.members) > len(drives)
         self.stamp = self._clock if has_others else None

@@ -32,7 +32,9 @@ def published_directories(directories: DataDirectories) -> list[PublishedDirecto
 
 def _shared(drive: Drive, data_dir: DataDirectory) -> PublishedDirectory:
     if isinstance(drive, PosixDrive):
-        return PublishedDirectory(data_dir.slot, drive.drive_id, data_dir.path, "")
+        return PublishedDirectory(
+            data_dir.slot, drive.drive_id, data_dir.path, "drive hangs" * drive.is_hung
+        )
     return PublishedDirectory(
         data_dir.slot, data_dir.drive_id, data_dir.path, data_dir.cause or OFFLINE
     )

@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from objstore.drives.directories import DataDirectories
+from objstore.drives.inventory import DriveInventory
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.metadata import CATALOG_FILE_NAME
 from objstore.observability.metrics import Gauge
@@ -59,8 +60,11 @@ class SpaceMeter(Job):
     first_delay_s = 2.0
     is_continuous = True
 
-    def __init__(self, directories: DataDirectories, others: Sequence[RemoteNode]) -> None:
+    def __init__(
+        self, directories: DataDirectories, inventory: DriveInventory, others: Sequence[RemoteNode]
+    ) -> None:
         super().__init__()
+        self._inventory = inventory
         self._directories = directories
         self._others = others
         self._bytes: dict[str, int] = {}
@@ -96,9 +100,8 @@ class SpaceMeter(Job):
                 while self._is_small:
                     if await self._advance() and self._started_s >= asked_s:
                         break
-        sizes = [self._bytes.get(one.slot) for one in self._directories.listed]
-        is_partial = None in sizes or bool(self._directories.unlisted)
-        return Space(physical_bytes=sum(filter(None, sizes)), is_physical_partial=is_partial)
+        sizes = [self._bytes.get(one.slot) for one in self._inventory.counted(is_local=True)]
+        return Space(physical_bytes=sum(filter(None, sizes)), is_physical_partial=None in sizes)
 
     async def _advance(self) -> bool:
         """Take a step, or wait for the one in flight. Return whether the walk has ended."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from time import monotonic
 from typing import Final
@@ -72,6 +72,8 @@ class DriveGauges(Job):
         self._drives = local if all_drives is None else all_drives
         self._local = local
         self._on_remote_low = on_remote_low
+        self.shown: Callable[[], Iterable[DriveId]] = local.keys
+        """Returns the slots that the gauges show. One that is not in `local` is offline."""
         self._due_s: dict[DriveId, float] = {}
         self.usages: dict[DriveId, DriveUsage] = {}
         """The last response of each drive, by slot. An offline drive has a size of 0."""
@@ -107,7 +109,8 @@ class DriveGauges(Job):
             self._due_s.clear()
 
     def _read(self, value: Callable[[DriveUsage], float]) -> dict[str, float]:
-        return {str(slot): value(one) for slot, one in self.usages.items() if slot in self._local}
+        known = (slot for slot in self.shown() if slot in self.usages or slot not in self._local)
+        return {str(slot): value(self.usages.get(slot, _OFFLINE)) for slot in known}
 
 
 class RepairGauges(Job):

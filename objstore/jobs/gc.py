@@ -19,6 +19,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
+from objstore.replication.migration import gone_for_good
 from objstore.replication.store import DataStore
 from objstore.service.ports import Ids
 from objstore.storage import Drive
@@ -64,9 +65,11 @@ class GarbageCollector(Job):
             before_ms=ANY_TIME_MS, limit=_BATCH, after=rounds.after
         )
         done: dict[PartitionId, list[int]] = {}
+        # If a drive that was marked out returns, the sweep removes its shards.
+        gone = gone_for_good(self._data.drives, self._data.locations)
         for partition, entry in entries:
             rounds.after[partition] = max(entry.sequence, rounds.after.get(partition, -1))
-            waits = bool(await self._data.remove(entry.extent))
+            waits = not gone.issuperset(await self._data.remove(entry.extent))
             rounds.note(partition, entry.sequence, waits=waits)
             if not waits:
                 done.setdefault(partition, []).append(entry.sequence)

@@ -138,14 +138,19 @@ class Rebalancer(HealingJob):
         guard: MoveGuard,
         node: NodeId = _NO_NODE,
         late_writes_s: float = 0.0,
+        is_standalone: bool = False,
         on_loss: LossReport | None = None,
         nodes: HealingNodes | None = None,
         pause: Pause | None = None,
         directory_of: Callable[[DriveId], str] = str,
     ) -> None:
-        """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
+        """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed.
+
+        On a standalone server, such writes matter only if a drive is draining.
+        """
         super().__init__(control, catalog, nodes, pause)
         self._late_writes_s = late_writes_s
+        self._is_standalone = is_standalone
         self._checked_at = Instant(0)
         """The start of this node's last complete check for late writes."""
         self._catalog = catalog
@@ -176,6 +181,12 @@ class Rebalancer(HealingJob):
         """Whether all data matches the current ring and scheme."""
         return self._balanced_version == self._ring_version()
 
+    @property
+    def _expects_late_writes(self) -> bool:
+        return bool(
+            self._late_writes_s and (self._data.locations.leaving or not self._is_standalone)
+        )
+
     async def work(self) -> JobState:
         """Move all data that does not match the current ring and scheme, unless the ring is recorded as balanced."""
         version = self._ring_version()
@@ -194,7 +205,7 @@ class Rebalancer(HealingJob):
         limit_s = _LOST_RETRY_S_MAX if state.has_only_lost else _IDLE_S_MAX
         self.interval_s = min(limit_s, self.interval_s * 2) if is_blocked else _IDLE_S
         if not waits:
-            if self._late_writes_s:
+            if self._expects_late_writes:
                 await self._save_window(LateWriteWindow(version, self._clock.now()))
             await self._control.put(BALANCED_RING, b"%d" % version)
             self._balanced_version = version
@@ -220,7 +231,7 @@ class Rebalancer(HealingJob):
 
     async def _has_late_writes(self, version: int) -> bool:
         """If a check is due, look for an extent that an older ring placed and that has to move."""
-        if not self._late_writes_s or version <= 1:
+        if not self._expects_late_writes or version <= 1:
             return False
         now = self._clock.now()
         window = await self._load_window(version, now)
@@ -473,7 +484,7 @@ class Rebalancer(HealingJob):
         locations = self._data.locations
         if extent.scheme == Scheme(1, 1) and not self._data.is_reduced(extent):
             # In a wider ring, two copies mean reduced redundancy: for a small body, and for any body in an older release.
-            is_standalone = not self._late_writes_s
+            is_standalone = self._is_standalone or not self._late_writes_s
             if not is_standalone or extent.size <= self._data.copied_bytes_max:
                 return False
         elif extent.scheme.m == 1 and not self._data.is_reduced(extent):

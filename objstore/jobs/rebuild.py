@@ -29,7 +29,7 @@ from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.replication.store import DataStore
 from objstore.rpc.method import SizedMethod
 
-__all__ = ["Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
+__all__ = ["Rebuilder", "cancel_rebuild", "mark_for_rebuild", "marked_for_rebuild"]
 
 _PREFIX: Final = "rebuild/"
 _PROPAGATION_S: Final = 0.5
@@ -44,6 +44,11 @@ _log = structlog.get_logger("objstore.rebuild")
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
     """Request a rebuild of all shards that belong in a slot."""
     await control.put(_PREFIX + slot, b"")
+
+
+async def cancel_rebuild(control: ControlStore, slot: DriveId) -> None:
+    """Withdraw the request for a slot in which no shard belongs any more."""
+    await control.delete(_PREFIX + slot)
 
 
 async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:

@@ -18,7 +18,7 @@ after any delay, because the references to data older than T can only become few
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import product
@@ -104,11 +104,19 @@ class Places(Struct, frozen=True):
     directories: Callable[[], Sequence[Path]] = tuple
     """Returns the data directories of this node that are in service."""
     ring_slots: Callable[[], Iterable[DriveId]] = tuple
+    abandoned: Callable[[], Collection[DriveId]] = tuple
+    """Returns the offline drives whose data was rebuilt elsewhere."""
 
     def all_drives(self) -> dict[DriveId, Drive]:
         """`drives` lacks those of a node that has been offline since this node started, so they are taken from the ring."""
         unknown = (slot for slot in self.ring_slots() if slot not in self.drives)
-        return {**{slot: OfflineDrive(slot, "drive is offline") for slot in unknown}, **self.drives}
+        found = {
+            **{slot: OfflineDrive(slot, "drive is offline") for slot in unknown},
+            **self.drives,
+        }
+        for slot in self.abandoned():
+            found.pop(slot, None)
+        return found
 
 
 class SweepReport(Struct):

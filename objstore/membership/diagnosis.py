@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -12,11 +13,21 @@ from objstore.cluster.peers.peers import Peers
 from objstore.config.root_keys import RootKeys
 from objstore.config.setting_table import Kind, Scope, SettingRow
 from objstore.config.settings import Settings, setting_rows, value_of
+from objstore.drives.inventory import DriveInventory
 from objstore.observability.health import Readiness
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 
-__all__ = ["PROBLEMS", "Diagnosis", "NodeCondition", "Problem", "problems_in", "shared_settings"]
+__all__ = [
+    "DRIVE_HEALING",
+    "PROBLEMS",
+    "Diagnosis",
+    "NodeCondition",
+    "Problem",
+    "drive_problems",
+    "problems_in",
+    "shared_settings",
+]
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +53,8 @@ class NodeCondition(msgspec.Struct, frozen=True, kw_only=True):
     """The notices whose cause is not on this node."""
 
 
+DRIVE_HEALING: Final = "drive-healing"
+"""The name of a drive's problem while its contents are moving, or will move without an operator."""
 PROBLEMS: Final = Method[None, list[Problem]]("cluster.problems", 10.0)
 _CONDITION: Final = Method[None, NodeCondition]("node.condition", 3.0)
 
@@ -116,6 +129,24 @@ def problems_in(conditions: Mapping[str, NodeCondition]) -> list[Problem]:
     ]
     problems.sort(key=lambda problem: not problem.is_blocking)
     return [*problems, *_differences(conditions)]
+
+
+async def drive_problems(inventory: DriveInventory) -> list[Problem]:
+    """Name the drives of all nodes that are offline, full, or retired but not yet empty."""
+    await inventory.work()
+    found, unreached = [], defaultdict(list)
+    for drive in inventory.counted():
+        if not drive.is_node_up:
+            unreached[drive.address].append(drive.path)
+        elif drive.cause or drive.is_full or drive.mark:
+            state = drive.cause or ("it is full" if drive.is_full else "it is online")
+            text = f"drive {drive.path}{' is offline' * bool(drive.cause)}: {state}. {inventory.next_step(drive)}"
+            name = DRIVE_HEALING if inventory.is_healing(drive) else "drive"
+            found.append(Problem(name=name, text=text.rstrip(), nodes=(drive.address,)))
+    for address, paths in unreached.items():
+        text = f"the drives of this node are offline: {', '.join(paths)}"
+        found.append(Problem(name="drive", text=text, nodes=(address,)))
+    return found
 
 
 def _failed(condition: NodeCondition) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The mark-out job: marks a node out after 15 minutes offline, so that its data is rebuilt on the others.
+"""The mark-out job: marks a node out after `node_out_after_s` offline, so that its data is rebuilt on the others.
 
 The delay allows for a reboot, and at least half of the other nodes must agree. A node stays in if too few would remain for the
 ring's scheme. A node that returns is marked in again, and its shards are verified and reused.
@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 import structlog
 
+from objstore.cluster.absences import ABSENT_NODES, Absence, AbsenceTimer
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import ABSENT, NODES, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
@@ -22,7 +23,6 @@ from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.features import BASE_LEVEL
 from objstore.model.instant import Clock
-from objstore.model.names import NodeId
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
 from objstore.replication.layouts import keep_layout
@@ -31,7 +31,6 @@ from objstore.rpc.client import RemoteNode
 
 __all__ = ["MarkOutJob"]
 
-ABSENT_S: Final = 15 * 60.0
 GATEWAY_ABSENT_S: Final = 60.0
 _LOOK_S: Final = 5.0
 _TIMEOUT_S: Final = 5.0
@@ -52,34 +51,36 @@ class MarkOutJob(Job):
         peers: Sequence[RemoteNode],
         views: Callable[[], Sequence[NodeView]],
         clock: Clock,
+        out_after_s: float,
     ) -> None:
-        """`views` returns this node's view of all nodes."""
+        """`views` returns this node's view of all nodes. With an `out_after_s` of 0, no node is marked out."""
         super().__init__()
-        self.interval_s = _LOOK_S
+        self.interval_s = min(_LOOK_S, out_after_s or _LOOK_S)
         self._control = control
         self._peers = peers
         self._views = views
-        self._clock = clock
-        self._away_since_s: dict[NodeId, float] = {}
+        self._out_after_s = out_after_s
+        self._timer = AbsenceTimer(control, ABSENT_NODES, clock, max(out_after_s, GATEWAY_ABSENT_S))
 
     async def work(self) -> JobState:
-        now_s, views = self._clock.monotonic_s(), self._views()
+        views = self._views()
         records = [each for each in (await list_nodes(self._control)).values() if each.address]
-        self._away_since_s = {
-            each.node_id: self._away_since_s.get(each.node_id, now_s)
-            for each in records
-            if _is_away(each, views)
-        }
+        absences = await self._timer.count([one.node_id for one in records if _is_away(one, views)])
+        await self._timer.save(absences)
         voters = {each.address for each in records if each.has_drives}
         for record in records:
-            away_s = now_s - self._away_since_s.get(record.node_id, now_s)
+            away_s = absences.get(record.node_id, Absence()).offline_s
             if record.out == ABSENT and _state(record, views) in {"alive", "self"}:
                 await self._note(record, "")
-            elif _expires(record) and away_s > GATEWAY_ABSENT_S:
+            elif _expires(record) and away_s >= GATEWAY_ABSENT_S:
                 if await self._is_confirmed(record, voters):
                     _log.info("gateway_forgotten", address=record.address)
                     await self._control.delete(NODES + record.node_id)
-            elif away_s > ABSENT_S and not record.out and await self._may_go(record, voters):
+            elif (
+                0 < self._out_after_s <= away_s
+                and not record.out
+                and await self._may_go(record, voters)
+            ):
                 await self._note(record, ABSENT)
         return JobState.IDLE
 

@@ -16,7 +16,7 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.domains import is_safe
 from objstore.replication.locations import Drives, ShardLocations, located, shard_ids
-from objstore.storage import ShardId
+from objstore.storage import PosixDrive, ShardId
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["ExtentPlacement", "as_placed_by", "gone_for_good", "left_behind", "standing_of"]
@@ -35,7 +35,9 @@ def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
     return frozenset(
         slot
         for slot in homes.leaving
-        if (drive := drives.get(slot)) is None or isinstance(drive, OfflineDrive)
+        if (drive := drives.get(slot)) is None
+        or isinstance(drive, OfflineDrive)
+        or (isinstance(drive, PosixDrive) and drive.is_hung)
     )
 
 
@@ -45,7 +47,8 @@ def standing_of(
     """Compare an extent's placement with the newest ring. The extent's own ring version must be loaded."""
     if extent.ring_version == homes.version and not (gone or extent.misplaced):
         return ExtentPlacement(is_at_home=True, lost=0)
-    lost, is_at_home = 0, True
+    # A shard on a handoff drive stays in the repair queue until its record names the newest ring, even if it need not move.
+    lost, is_at_home = 0, not extent.misplaced_shards
     new = msgspec.structs.replace(extent, ring_version=homes.version, misplaced=())
     for block in range(extent.blocks_count):
         places = located(homes, extent, block)

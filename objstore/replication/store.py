@@ -370,10 +370,10 @@ class DataStore:
         return await repair.run(frozenset(expected), is_migration=is_migration)
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
-        """Compare an extent's placement with the newest ring. On a single node, lost shards are left to repair and rebuild."""
+        """Compare an extent's placement with the newest ring. On a single node, only a drain makes lost shards count."""
         await self._homes.catch_up(extent.ring_version)
         found = standing_of(extent, self._homes, gone_for_good(self._drives, self._homes))
-        if self._ways is not None:
+        if self._ways is not None or self._homes.leaving:
             return found
         return ExtentPlacement(found.is_at_home or extent.ring_version == self._homes.version, 0)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from objstore.admin.activity import activity_operation
 from objstore.admin.capacity import capacity_operation
 from objstore.admin.clock import clock_operations
+from objstore.admin.drives import retire_operation
 from objstore.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.admin.history import history_operation
 from objstore.admin.imports import import_operations
@@ -39,15 +40,15 @@ def store_operations(
 ) -> Iterator[Operation]:
     store = StoreView(
         directories=backend.directories,
-        remote_directories=backend.remote_directories,
+        inventory=backend.inventory,
         drives=backend.drives,
         rings=backend.rings,
         is_reduced=backend.settings.s3.is_reduced,
         readiness=readiness,
-        metrics=path.parts.metrics,
         control=backend.control,
     )
     yield from store.operations()
+    yield retire_operation(backend.drive_mark_out, backend.failure_domain)
     yield capacity_operation(store, path.gateway.registry, backend.catalog, backend.space_meter)
     yield Operation(
         method="GET",

@@ -37,10 +37,7 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
     rebuilder = Rebuilder(control, catalog, path.data, scrub.report_loss, nodes=nodes)
 
     def directory_of(slot: DriveId) -> str:
-        known = {one.slot: one.directory for one in backend.remote_directories()}
-        prefix = "" if peers is None else f"{peers.address} "
-        known |= {one.slot: prefix + one.path for one in backend.directories.listed}
-        return known.get(slot, slot)
+        return next((one.name for one in backend.inventory.all() if one.slot == slot), slot)
 
     rebalancer = Rebalancer(
         control,
@@ -51,7 +48,8 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         path.parts.clock,
         guard=repairer.guard,
         node=backend.directories.node_id,
-        late_writes_s=0.0 if peers is None else backend.settings.storage.sweep_age_s,
+        late_writes_s=backend.settings.storage.sweep_age_s,
+        is_standalone=peers is None,
         on_loss=scrub.report_loss,
         nodes=nodes,
         directory_of=directory_of,

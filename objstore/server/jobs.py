@@ -104,6 +104,8 @@ def node_jobs(
         ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),
         backend.space_meter,
+        backend.inventory,
+        *filter(None, [backend.drive_mark_out]),
         DataRingJob(control),
         SweepCleanup(sweeper),
         *_ldap_jobs(path),
@@ -136,7 +138,12 @@ def _sweeper(
     def ring_slots() -> list[DriveId]:
         return [member.drive for member in backend.rings.current.members]
 
-    places = Places(backend.drives, backend.rings, backend.control, directories, ring_slots)
+    def abandoned() -> list[DriveId]:
+        return [one.slot for one in backend.inventory.all() if one.cause and one.is_empty]
+
+    places = Places(
+        backend.drives, backend.rings, backend.control, directories, ring_slots, abandoned
+    )
     ids, clock = path.parts.ids, path.parts.clock
     return Sweeper(backend.job_catalog, places, ids, clock, settings=settings, guard=repairer.guard)
 

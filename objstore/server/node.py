@@ -155,11 +155,11 @@ async def open_node(
             app,
             readiness,
             backend.root_keys,
-            tuple(_notices(backend, folders, pauses)),
+            tuple(_notices(backend, await backend.protection(), folders, pauses)),
             metrics,
             console,
             workers,
-            len(backend.directories.offline),
+            sum(bool(one.cause) for one in backend.inventory.counted(is_local=True)),
             runner.jobs,
             backend.replica_statistics,
             path.gateway.services.targets,
@@ -186,6 +186,7 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
             f"the store cannot be opened: {error}",
             next_step="free some space or inodes on the drives (see `df -h` and `df -i`)",
         ) from error
+    await backend.inventory.work()
     register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
     process.readiness.add_notice(
         "replica-copies", lambda: copies_notice(backend.replica_statistics().copy_problems)
@@ -406,9 +407,13 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))
 
 
-def _notices(backend: Backend, folders: BucketDirectories | None, pauses: Pauses) -> Iterator[str]:
+def _notices(
+    backend: Backend, protection: str, folders: BucketDirectories | None, pauses: Pauses
+) -> Iterator[str]:
     settings = backend.settings
     yield f"Durability    {backend.describe_durability()}"
+    if len(backend.rings.current.members) > 1:
+        yield f"Lost drives   {protection}"
     yield from backend.notices
     if notice := pauses.notice():
         yield f"PAUSED        {notice}"
@@ -416,7 +421,8 @@ def _notices(backend: Backend, folders: BucketDirectories | None, pauses: Pauses
         for directory, cause in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
-    for name, cause in backend.directories.offline.items():
-        yield f"OFFLINE       {name}: {cause}"
+    for drive in backend.inventory.counted(is_local=True):
+        if drive.cause:
+            yield f"OFFLINE       {drive.path}: {drive.cause}"
     for folder, cause in folders.rejected.items() if folders else ():
         yield f"NOT SERVED    {folder} {cause}"

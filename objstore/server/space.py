@@ -26,16 +26,17 @@ def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
             host.limit_remote(frozenset(map(ReplicaId, drives)))
 
     job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low)
+    inventory = backend.inventory
+    inventory.usages = lambda: job.usages
+    job.shown = lambda: [one.slot for one in inventory.counted(is_local=True)]
+
+    def usages() -> dict[DriveId, DriveUsage]:
+        return {d.slot: job.usages[d.slot] for d in inventory.counted() if d.slot in job.usages}
+
     readiness.add_notice(
         "space",
-        lambda: space_notice(job.usages, backend.rings, backend.failure_domain),
-        is_remote=lambda: (
-            not any(
-                usage.shortage
-                for slot, usage in job.usages.items()
-                if slot in backend.directories.drives
-            )
-        ),
+        lambda: space_notice(usages(), backend.rings, backend.failure_domain),
+        is_remote=lambda: not any(one.is_full for one in inventory.counted(is_local=True)),
     )
     return job
 

@@ -40,6 +40,7 @@ __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
+_HUNG_S: Final = 30.0
 _TRASH_STEP_FILES: Final = 1_000
 """The files of the trash that one call on a drive thread handles."""
 _IDLE_S: Final = 5.0
@@ -175,6 +176,11 @@ class PosixDrive:
     @property
     def is_suspended(self) -> bool:
         return bool(self._suspension)
+
+    @property
+    def is_hung(self) -> bool:
+        """Whether the drive has been suspended for so long that it counts as offline."""
+        return self.is_suspended and self.stalled_s > _HUNG_S
 
     def suspend(self, cause: str) -> None:
         """Suspend a hung drive: fail its pending reads and writes, and all new calls, with `DriveUnavailable`.

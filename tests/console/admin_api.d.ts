@@ -119,6 +119,7 @@ declare namespace Api {
     problems: Record<string, string>;
     drives: Array<Drive>;
     ring: RingShape;
+    released: Array<Drive>;
   };
   type DeletedKey = {
     key: string;
@@ -163,6 +164,10 @@ declare namespace Api {
     reserve_bytes: number;
     errors: number;
     node: string;
+    drive_id: string;
+    is_full: boolean;
+    mark: string;
+    next_step: string;
   };
   type Error = {
     code: string;
@@ -720,6 +725,18 @@ declare namespace Api {
   type ResyncRequest = {
     bucket: string;
     destination?: string;
+  };
+  type RetirePlan = {
+    drive_id: string;
+    directory: string;
+    scheme: string;
+    previous_scheme: string;
+    rewrites_data: boolean;
+  };
+  type RetireRequest = {
+    drive: string;
+    undo?: boolean;
+    is_dry_run?: boolean;
   };
   type RewrapStatus = {
     is_running: boolean;

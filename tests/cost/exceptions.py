@@ -61,6 +61,8 @@ JOBS_WITHOUT_ROWS = {
             "data-ring",
             "etcd-zones",
             "absence-watch",
+            "drive-inventory",
+            "drive-mark-out",
             "import-gauges",
             "share-counters",
             "clock-guard",

@@ -32,6 +32,7 @@ OWN_VERBS = {
     "account": "add-key remove-key quota",
     "bucket": "policy quota",
     "cluster": "check drain finalize plan recover resolve secret throttle",
+    "drive": "retire",
     "lifecycle": "preview",
     "master-key": "protect rewrap rotate",
     "minio": "server",
@@ -69,7 +70,7 @@ IRREVERSIBLE = {
         "cluster resolve",
     ),
     *("pitr window", "snapshot remove", "master-key protect"),
-    *("clock", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
+    *("clock", "drive retire", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
     *("snapshot restore", "snapshot schedule set"),
 }
 

@@ -12,6 +12,7 @@ import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
+from objstore.cli.admin.drives import drive_lines
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, duration, hidden_alias
@@ -132,9 +133,7 @@ def _status_lines(
     online = sum(drive.is_up for drive in cluster.drives)
     drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
     yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
-    for drive in cluster.drives:
-        free = f"{format_size(drive.free_bytes)} of {format_size(drive.size_bytes)} free"
-        yield f"  {drive.directory}  {free if drive.is_up else 'OFFLINE: ' + drive.cause}"
+    yield from drive_lines(cluster)
     for name, problem in cluster.problems.items():
         yield f"{name}: {problem}"
     for job in (*activity.jobs, *activity.other_jobs):

@@ -1,6 +1,7 @@
 """`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant.
 
 An operator runs it between the steps of a procedure, such as a rolling upgrade, to learn when the next step is safe.
+It waits until an offline drive has been healed around, if that is going to happen.
 It does not wait for the repair queue, whose entries can be blocked indefinitely, for example by a full drive.
 """
 
@@ -18,7 +19,8 @@ from objstore.cli.cluster.status import ClusterStatus, query_status
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.jobs.rebalance_progress import loss_advice
 from objstore.membership.changes import CHANGE, ChangeRequest
-from objstore.membership.redundancy import line_of
+from objstore.membership.diagnosis import DRIVE_HEALING
+from objstore.membership.redundancy import Redundancy, line_of
 from objstore.rpc.client import Client
 
 __all__ = ["DataLoss", "RepairsPossible", "wait_until_settled"]
@@ -90,14 +92,20 @@ async def _unsettled(node: Client) -> str:
         return next(
             blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"
         )
-    safety = status.safety
+    return _degraded(status, status.safety) or _outcome(status)
+
+
+def _degraded(status: ClusterStatus, safety: Redundancy) -> str:
+    """Return what a balanced cluster still lacks, or an empty string."""
+    if drive := next((one for one in status.problems if one.name == DRIVE_HEALING), None):
+        return f"{drive.nodes[0]}: {drive.text}"
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
     if not safety.is_whole:
         return line_of(safety)
     if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
         return "the cluster does not survive two losses yet; `objstore-node cluster status` shows what limits it"
-    return _outcome(status)
+    return ""
 
 
 def _outcome(status: ClusterStatus) -> str:

@@ -61,6 +61,7 @@ class ReplicatedControlStore:
         self._publish: Callable[[int], None] = lambda _generation: None
         self._needs_new_term = False
         """Whether a rejected write may survive on some replicas. If so, the next write first increments the term (as in Raft)."""
+        self._avoided: Collection[str] = ()
         self._waiting_for_space: set[str] = set()
         """Replicas that stay out of service because their drives have no space for a new copy of the control store."""
 
@@ -173,10 +174,21 @@ class ReplicatedControlStore:
             self._waiting_for_space.discard(name)
             members = tuple(name if m == instead_of else m for m in self.members)
             if name not in members:
-                members = _choose(members, list(self._replicas))
-            if members != self.members:
-                await self._raise_term_if_needed()
-                await self._change_members(members)
+                members = _choose(members, [n for n in self._replicas if n not in self._avoided])
+            await self._set_members(members)
+
+    async def avoid(self, names: Collection[str]) -> None:
+        """Give the votes of these replicas to others, as far as there are any. Raises `Unavailable`."""
+        async with self._writing:
+            self._check_service()
+            self._avoided = names
+            usable = (n for n in self._replicas if n in self.members or self._is_in_service(n))
+            await self._set_members(_choose(self.members, [n for n in usable if n not in names]))
+
+    async def _set_members(self, members: tuple[str, ...]) -> None:
+        if set(members) != set(self.members):
+            await self._raise_term_if_needed()
+            await self._change_members(members)
 
     async def _load_dump(self, name: str, path: Path) -> None:
         """Overwrite a replica with the control store's current contents.
@@ -242,7 +254,7 @@ class ReplicatedControlStore:
         self._groups = [group for group in (self.members, members) if group]
         try:
             await self._write(MEMBERS_KEY, msgspec.json.encode(members))
-        except StorageFull:
+        except (StorageFull, DriveUnavailable):
             self._groups = [self.members]
             raise
         self._groups = [members]

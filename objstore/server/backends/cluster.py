@@ -31,8 +31,9 @@ from objstore.consensus import ReplicaId
 from objstore.drives.cluster_drives import ClusterDrives, register_drives
 from objstore.drives.degraded import offline_count
 from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.inventory import DriveInventory
+from objstore.drives.mark_out import DriveMarkOutJob
 from objstore.drives.monitor import DriveMonitor
-from objstore.drives.published import PublishedDirectory
 from objstore.drives.space_meter import PHYSICAL, SPACE, Space
 from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.auto_encryption import record_auto_encryption
@@ -41,7 +42,7 @@ from objstore.membership.changes import RingChanges
 from objstore.membership.cluster_recovery import emptied_partitions
 from objstore.membership.control_directory import MIRROR_COPIES
 from objstore.membership.control_store import ClusterControl
-from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
+from objstore.membership.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
 from objstore.membership.etcd_members import EtcdMembersJob
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
 from objstore.membership.local_drives import (
@@ -64,6 +65,7 @@ from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.observability.health import Readiness
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
@@ -122,9 +124,6 @@ class ClusterBackend(Backend):
     def is_catalog_balanced(self) -> bool:
         return self.node.coordination.driver.is_balanced
 
-    def remote_directories(self) -> Sequence[PublishedDirectory]:
-        return self.drives.others()
-
     def health(self) -> dict[str, object]:
         return super().health() | {"partitions_led": self.replica_statistics().states["leader"]}
 
@@ -170,6 +169,7 @@ class ClusterBackend(Backend):
         self._serve_tolerance()
         self.diagnosis.cluster_checks.append(self.changes.problems)
         self.diagnosis.cluster_checks.append(partial(emptied_partitions, self.control))
+        self.diagnosis.cluster_checks.append(partial(drive_problems, self.inventory))
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)
@@ -246,18 +246,27 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     differences = await diagnosis.differing_settings()
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
-    process.readiness.add_notice("directories", partial(_offline_notice, directories, drives))
+    inventory = DriveInventory(
+        control, directories, settings.storage.drive_out_after_s, drives.lists
+    )
+    _add_offline_notice(process.readiness, inventory)
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
         catalog=replicas.node.catalog,
         directories=directories,
+        inventory=inventory,
+        drive_mark_out=DriveMarkOutJob(
+            inventory, drives, process.clock, lambda: replicas.node.coordination.driver.is_balanced
+        ),
         drives=drives,
         distance=drives.distance,
         rings=rings,
         root_keys=root_keys,
         jobs=[
-            MarkOutJob(control, peers.others, peers.views, process.clock),
+            MarkOutJob(
+                control, peers.others, peers.views, process.clock, settings.cluster.node_out_after_s
+            ),
             EtcdMembersJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
         ],
@@ -293,12 +302,18 @@ async def _open_directories(
     return directories
 
 
-def _offline_notice(directories: DataDirectories, drives: ClusterDrives) -> str:
+def _add_offline_notice(readiness: Readiness, inventory: DriveInventory) -> None:
     """Count the offline drives of all nodes. The text is served without authentication, so it names none."""
-    remote = drives.others()
-    offline = len(directories.offline) + sum(bool(site.cause) for site in remote)
-    total = len(directories.listed) + len(directories.unlisted) + len(remote)
-    return offline_count(offline, total) if offline else ""
+
+    def notice() -> str:
+        causes = [one.cause for one in inventory.counted()]
+        return offline_count(sum(map(bool, causes)), len(causes)) if any(causes) else ""
+
+    readiness.add_notice(
+        "directories",
+        notice,
+        is_remote=lambda: not any(one.cause for one in inventory.counted(is_local=True)),
+    )
 
 
 def _notices(

@@ -10,13 +10,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from objstore.cluster.feature_level import FeatureGate
+from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.config.settings import Settings
 from objstore.drives.directories import DataDirectories
+from objstore.drives.inventory import DriveInventory
 from objstore.drives.space_meter import SpaceMeter
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.replication.protection import protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
@@ -25,7 +28,7 @@ from objstore.service.gated_catalog import GatedCatalog
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
-    from objstore.drives.published import PublishedDirectory
+    from objstore.drives.mark_out import DriveMarkOutJob
     from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
@@ -41,6 +44,9 @@ class Backend(Stores, ABC):
 
     catalog: NodeCatalog
     directories: DataDirectories
+    inventory: DriveInventory
+    drive_mark_out: DriveMarkOutJob | None = None
+    """None if the catalog has no replicas."""
     jobs: Sequence[Job] = ()
     """Jobs that only this backend needs."""
     notices: Sequence[str] = ()
@@ -63,7 +69,9 @@ class Backend(Stores, ABC):
 
     @cached_property
     def space_meter(self) -> SpaceMeter:
-        return SpaceMeter(self.directories, () if self.peers is None else self.peers.others)
+        return SpaceMeter(
+            self.directories, self.inventory, () if self.peers is None else self.peers.others
+        )
 
     def is_coordinator(self) -> bool:
         return True
@@ -82,9 +90,6 @@ class Backend(Stores, ABC):
         """Return whether every metadata partition is known to have the replicas that the ring assigns."""
         return not self.replica_statistics().unaligned
 
-    def remote_directories(self) -> Sequence[PublishedDirectory]:
-        return ()
-
     def serve_peers(self, path: RequestPath) -> None:
         """Register the RPC methods that need the gateway."""
 
@@ -96,14 +101,25 @@ class Backend(Stores, ABC):
         is_reduced = self.settings.s3.is_reduced
         return describe_ring(self.rings.current, self.failure_domain, is_reduced=is_reduced)
 
+    async def protection(self) -> str:
+        catalog, is_reduced = (
+            await newest_ring(self.control, METADATA_RINGS),
+            self.settings.s3.is_reduced,
+        )
+        replicas = 1 if catalog is None else catalog.width
+        return protection_of(self.rings.current, replicas, is_reduced=is_reduced).text()
+
     def health(self) -> dict[str, object]:
         """Return the document of `/_/health/cluster`. It is served without authentication."""
-        directories = self.directories
+        directories, drives = self.directories, self.inventory.counted()
         return {
             "cluster_id": directories.cluster_id,
             "node_id": directories.node_id,
-            "drives": len(directories.listed) + len(directories.unlisted),
-            "drives_offline": len(directories.offline),
+            "drives": sum(one.is_local for one in drives),
+            "drives_offline": sum(one.is_local for one in drives if one.cause),
+            "store_drives": len(drives),
+            "store_drives_offline": sum(bool(one.cause) for one in drives),
+            "store_drives_full": sum(one.is_full for one in drives),
             "scheme": self.describe_durability(),
         }
 

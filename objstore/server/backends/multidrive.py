@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING, Final
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.drive_marks import Marks
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Settings
 from objstore.drives.control_store import open_control
 from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.inventory import DriveInventory
 from objstore.drives.local_catalog import NodeReplicas
+from objstore.drives.mark_out import DriveMarkOutJob
 from objstore.drives.monitor import DriveMonitor
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.statistics import ReplicaStatistics
@@ -84,14 +87,16 @@ class MultidriveBackend(Backend):
         )
 
     def availability(self) -> Availability:
-        replicas, directories = self.replica_statistics(), self.directories
+        replicas, drives = self.replica_statistics(), self.inventory.counted()
         return Availability(
-            len(directories.listed) + len(directories.unlisted),
-            len(directories.offline),
+            len(drives),
+            sum(bool(one.cause) for one in drives),
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
             self.rings.tolerance,
+            sum(bool(one.cause) for one in drives if one.is_empty),
+            self.rings.schemes.falls_back,
         )
 
 
@@ -133,6 +138,11 @@ async def open_multidrive(
     def on_return(site: DataDirectory) -> None:
         copy_root_keys(root_keys, [site.directory])
 
+    async def place_catalog(marks: Marks) -> None:
+        await replicas.place([site.drive_id for site in directories.listed])
+        await control.avoid(marks)
+
+    inventory = DriveInventory(control, directories, settings.storage.drive_out_after_s)
     if is_offline:
         await _wait_for_leaders(replicas.coordinator)
     else:
@@ -142,6 +152,7 @@ async def open_multidrive(
         control=control,
         catalog=replicas.catalog,
         directories=directories,
+        inventory=inventory,
         drives=directories.drives,
         rings=rings,
         root_keys=root_keys,
@@ -149,6 +160,9 @@ async def open_multidrive(
         host=replicas.coordinator,
         replicas=replicas,
         control_copies=lambda: control.members,
+    )
+    backend.drive_mark_out = DriveMarkOutJob(
+        inventory, backend.drives, process.clock, backend.is_catalog_balanced, place_catalog
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

@@ -16,6 +16,7 @@ from objstore.config.settings import Settings
 from objstore.drives.catalog_monitor import CatalogDriveMonitor
 from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories
+from objstore.drives.inventory import DriveInventory
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.stores import CatalogStore
@@ -116,6 +117,7 @@ async def open_single(
         control=control,
         catalog=catalog,
         directories=directories,
+        inventory=DriveInventory(control, directories, 0.0),
         drives=directories.drives,
         rings=rings,
         root_keys=root_keys,

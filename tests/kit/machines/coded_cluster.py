@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -86,8 +86,16 @@ def queued_repairs(cluster: MixedCluster) -> float:
 class CodedCluster(MixedCluster):
     """Clients and commands use the running node with the lowest number. `roots` replaces the directories, node by node."""
 
-    def __init__(self, folder: Path, *, nodes: int, roots: Sequence[Path] = ()) -> None:
-        super().__init__(folder, nodes=nodes, drives=4, tuned=_TUNED)
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        nodes: int,
+        roots: Sequence[Path] = (),
+        drives: int = 4,
+        tuned: Mapping[str, Any] | None = None,
+    ) -> None:
+        super().__init__(folder, nodes=nodes, drives=drives, tuned={**_TUNED, **(tuned or {})})
         self.bodies: dict[str, bytes] = {}
         self.changed: dict[int, list[Path]] = {}
         """Other directories for a node, from its next start on."""

@@ -1,4 +1,4 @@
-"""Replaced and added drives, and changes of the erasure code. Healing reports no loss, and shared data stays shared."""
+"""Replaced, added and retired drives, and changes of the erasure code. Healing reports no loss, and shared data stays shared."""
 
 from __future__ import annotations
 
@@ -55,6 +55,23 @@ class Healing(Objects):
                     (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
             store.wait_until(self._is_rebuilt, "the drive is rebuilt")
         self._require_whole()
+
+    @precondition(lambda self: self.store.shape.directories > 3 and has_objects(self))
+    @step(at_most=1, position=picks)
+    def retire_drive(self, position):
+        """Four directories then get another scheme. The undo leaves the store as the next sequence expects it."""
+        store = self.store
+        words = ("drive", "retire", pick(store.directories, position), "--json")
+        before, predicted = self._ring_version(), store.admin_command(*words, "--dry-run")
+        require(self._ring_version() == before, DRY_RUN, "the dry run has published a ring")
+        for undo in ((), ("--undo",)):
+            with without_growth(store, self.began_ms, "the rebalance"):
+                before, done = self._ring_version(), store.admin_command(*words, *undo)
+                require(done.code == 0, READ_BACK, f"`drive retire` ends with {done}")
+                require(undo or done == predicted, DRY_RUN, f"{done} differs from {predicted}")
+                store.wait_until(lambda v=before: self._ring_version() > v, "a ring is published")
+                store.wait_until(self._is_balanced, "the rebalance has ended")
+            self._require_whole()
 
     @precondition(lambda self: has_choice_of_code(self) and has_objects(self))
     @step(at_most=2, goal=st.sampled_from(["node", "two-nodes", "node+drive"]))

@@ -7,15 +7,19 @@ from itertools import product
 import msgspec
 import pytest
 
+from objstore.cluster.absences import ABSENT_NODES
+from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import GATEWAY, REMOVED, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.membership.mark_out import ABSENT_S, GATEWAY_ABSENT_S, MarkOutJob
+from objstore.membership.mark_out import GATEWAY_ABSENT_S, MarkOutJob
 from objstore.model.errors import Unavailable
-from objstore.model.features import BASE_LEVEL
+from objstore.model.features import BASE_LEVEL, SUPPORTED_LEVEL
 from objstore.replication.data_rings import read_rings, update_ring
 from tests.kit.fakes.peer_nodes import SetClock
 from tests.unit.membership.conftest import add_node, address_of
+
+ABSENT_S = 900
 
 
 def views(gone):
@@ -41,12 +45,14 @@ class FakePeer:
 class Watched:
     """Node 0 with its watch, and the others."""
 
-    def __init__(self, control, nodes):
+    def __init__(self, control, nodes, out_after_s=ABSENT_S):
         self.control = control
         self.clock = SetClock()
         self.gone = None
         self.peers = [FakePeer(number) for number in range(1, nodes)]
-        self.watch = MarkOutJob(control, self.peers, lambda: views(self.gone), self.clock)
+        self.watch = MarkOutJob(
+            control, self.peers, lambda: views(self.gone), self.clock, out_after_s
+        )
 
     async def out(self, after_s=0.0):
         """Look after some time; return who is given up, and which drives get nothing."""
@@ -71,6 +77,39 @@ def test_a_node_that_does_not_come_back_is_given_up_and_welcomed_later(play) -> 
         assert await watched.out(2) == (["n3"], ["d3"])
         watched.gone = None
         assert await watched.out() == ([], [])
+
+    play(scenario, 4)
+
+
+@pytest.mark.parametrize(("level", "out"), [(SUPPORTED_LEVEL, ["n3"]), (4, [])])
+def test_a_new_coordinator_continues_the_count(play, level, out) -> None:
+    """Time without a coordinator does not count. Next to an older release, nothing is stored."""
+
+    async def scenario(control):
+        await control.put(CLUSTER_KEY, b"id")
+        for number in range(4):
+            await add_node(control, number, level=level if number == 1 else SUPPORTED_LEVEL)
+        for term, expected in enumerate([[], [], out]):
+            watched = Watched(control, 4)
+            watched.clock.now_ms += term * 86_400_000
+            watched.gone = 3
+            for peer in watched.peers:
+                peer.misses = 3
+            assert (await watched.out(ABSENT_S / 3))[0] == expected
+        assert bool(await control.list(ABSENT_NODES)) == bool(out)
+        watched.gone = None
+        assert (await watched.out(), await control.list(ABSENT_NODES)) == (([], []), [])
+
+    play(scenario, 4)
+
+
+def test_zero_means_never(play) -> None:
+    async def scenario(control):
+        watched = Watched(control, 4, out_after_s=0)
+        watched.gone = 3
+        for peer in watched.peers:
+            peer.misses = 3
+        assert await watched.out(10 * ABSENT_S) == ([], [])
 
     play(scenario, 4)
 

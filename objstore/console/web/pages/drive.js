@@ -37,6 +37,7 @@ export function DriveCell({ drive, number, ring, places }) {
     ),
     h("code", null, h(Name, null, directory)),
     isUp ? room : cause && h("p", { class: "bad" }, said(cause)),
+    drive.next_step && h("p", null, said(drive.next_step)),
     h(Strip, { ring, slot, places }),
     errors > 0 && h("p", { class: "bad" }, t("drive.errors", { count: errors })),
     shards.length > 0 &&

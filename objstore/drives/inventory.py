@@ -1,0 +1,178 @@
+"""The drive inventory: every drive that the control store records, with its state. All reports on drives come from here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import ceil
+from typing import Final, NamedTuple
+
+from objstore.cluster.absences import ABSENT_DRIVES, Absence, read_absences
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, read_marks
+from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in, slot_of
+from objstore.cluster.nodes import REMOVED, list_nodes
+from objstore.drives.directories import UNLISTED, DataDirectories
+from objstore.drives.published import PublishedDirectory, published_directories
+from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.features import DRIVE_TOLERANCE
+from objstore.model.names import DriveId, NodeId
+from objstore.observability.metrics import Gauge
+from objstore.storage.drive import DriveUsage
+
+__all__ = ["DriveInventory", "KnownDrive"]
+
+_CATALOG_AFTER_S: Final = 60.0
+
+
+class KnownDrive(NamedTuple):
+    """One drive of the store."""
+
+    drive_id: DriveId
+    slot: DriveId
+    address: str
+    """The peer address of its node; empty on a standalone server."""
+    path: str
+    cause: str
+    """Why it is offline; empty if it is in service."""
+    is_local: bool
+    is_node_up: bool
+    is_full: bool
+    mark: str
+    absence: Absence | None
+
+    @property
+    def name(self) -> str:
+        return f"{self.address} {self.path}".lstrip()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether its shards and catalog replicas have moved to other drives."""
+        return self.mark in {OUT, RETIRED} and self.absence is not None and self.absence.is_empty
+
+    @property
+    def is_released(self) -> bool:
+        """Whether it is retired and empty. The store then no longer counts it."""
+        return self.mark == RETIRED and self.is_empty
+
+
+class DriveInventory(Job):
+    """Combines the drive records with the nodes' drive lists. It caches the records, so that health checks need no I/O."""
+
+    name = "drive-inventory"
+    scope = Scope.NODE
+    interval_s = 1.0
+
+    def __init__(
+        self,
+        control: ControlStore,
+        directories: DataDirectories,
+        out_after_s: float,
+        remote: Callable[[], Mapping[NodeId, Sequence[PublishedDirectory]]] | None = None,
+    ) -> None:
+        """In a cluster, `remote` returns the drive lists of the other nodes that respond."""
+        super().__init__()
+        self.control = control
+        self.out_after_s = out_after_s
+        self.catalog_after_s = min(_CATALOG_AFTER_S, out_after_s or _CATALOG_AFTER_S)
+        self.usages: Callable[[], Mapping[DriveId, DriveUsage]] = dict
+        self.marks: Marks = {}
+        self._directories = directories
+        self._remote = remote
+        self._generation = 0
+        self._is_mixed = False
+        self._records: Mapping[DriveId, DriveRecord] = {}
+        self._addresses: Mapping[NodeId, str] = {}
+        self._absences: Mapping[str, Absence] = {}
+
+    async def work(self) -> JobState:
+        """Reload the records if the control store has changed."""
+        control = self.control
+        if not (generation := control.generation) or generation != self._generation:
+            self._records = {slot_of(r): r for r in records_in(await control.list(DRIVES)).values()}
+            nodes = (await list_nodes(control)).values() if self._remote else ()
+            self._addresses = {one.node_id: one.address for one in nodes if one.out != REMOVED}
+            self._is_mixed = any(
+                one.out != REMOVED and one.level < DRIVE_TOLERANCE.level for one in nodes
+            )
+            self.marks = await read_marks(control)
+            self._absences = await read_absences(control, ABSENT_DRIVES)
+            self._generation = generation
+        return JobState.IDLE
+
+    def all(self) -> list[KnownDrive]:
+        """Return the drives of this node, followed by those of the others."""
+        own, usages = self._directories.node_id, self.usages()
+        lists = {own: published_directories(self._directories), **(self._remote or dict)()}
+        found = {one.slot: (node, one) for node, listed in lists.items() for one in listed}
+        for slot, record in self._records.items():
+            is_own = record.drive_id in self._directories.unlisted
+            if is_own or (record.node != own and record.node in self._addresses):
+                cause = UNLISTED if is_own or record.node in lists else "its node does not respond"
+                entry = PublishedDirectory(slot, record.drive_id, record.path, cause)
+                found.setdefault(slot, (own if is_own else record.node, entry))
+        drives = [
+            KnownDrive(
+                drive_id=(drive := self._records.get(slot, entry).drive_id),
+                slot=slot,
+                address=self._addresses.get(node, ""),
+                path=entry.directory,
+                cause=entry.cause,
+                is_local=node == own,
+                is_node_up=node in lists,
+                is_full=not entry.cause and slot in usages and bool(usages[slot].shortage),
+                mark=self.marks.get(drive, ""),
+                absence=self._absences.get(drive),
+            )
+            for slot, (node, entry) in found.items()
+        ]
+        return sorted(drives, key=lambda one: (not one.is_local, one.address))
+
+    def counted(self, *, is_local: bool = False) -> list[KnownDrive]:
+        """Return the drives that are not released, optionally only those of this node."""
+        return [one for one in self.all() if not one.is_released and one.is_local >= is_local]
+
+    def is_healing(self, drive: KnownDrive) -> bool:
+        """Return whether the contents of a drive are moving to other drives, or will without an operator."""
+        if drive.is_empty or (drive.absence is not None and drive.absence.obstacle):
+            return False
+        if drive.mark in {OUT, RETIRED}:
+            return True
+        is_due = bool(self.out_after_s) or drive.mark != CATALOG
+        return is_due and bool(drive.cause) and drive.is_node_up and not self._is_mixed
+
+    def next_step(self, drive: KnownDrive) -> str:
+        """Say what happens next to an offline or retired drive, and when."""
+        absence = drive.absence or Absence()
+        remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
+        if drive.is_released:
+            return "It is retired and empty, and can be pulled."
+        if drive.mark == RETIRED:
+            return "It is retired and still needed until its data has moved."
+        if not drive.cause or not drive.is_node_up:
+            return ""
+        if drive.is_empty:
+            return f"Its data was rebuilt on the other drives. {remedy}"
+        if absence.obstacle:
+            return f"It cannot be healed around, because {absence.obstacle}. Replace it."
+        if drive.mark == OUT:
+            return "Its data is being rebuilt on the other drives."
+        if self._is_mixed or not self._directories.is_replicated:
+            return "Replace it." + " Healing needs an upgrade of all nodes." * self._is_mixed
+        catalog = "are assigned to other drives" if drive.mark else "move within 1 min"
+        if not self.out_after_s:
+            return f"Its catalog replicas {catalog}. Its shards stay, because drive_out_after_s is 0. {remedy}"
+        minutes = max(1, ceil((self.out_after_s - absence.offline_s) / 60))
+        return f"Its catalog replicas {catalog}, and its shards are rebuilt elsewhere within {minutes} min."
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_store_drive_up",
+            "1 if the drive is in service, for the drives of all nodes.",
+            lambda: {str(one.slot): float(not one.cause) for one in self.counted()},
+            "drive",
+        )
+        yield Gauge(
+            "objstore_store_drives_full",
+            "Drives of all nodes that are out of space or inodes.",
+            lambda: sum(one.is_full for one in self.counted()),
+        )

@@ -1,0 +1,46 @@
+"""The protection that a layout gives against lost drives, as the banner, `capacity` and the manual state it. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from objstore.consensus.quorum import majority_size
+from objstore.model.plural import counted
+from objstore.placement import Ring
+from objstore.replication.quorums import stored_schemes
+from objstore.replication.scheme import schemes_of
+
+__all__ = ["Protection", "protection_of"]
+
+
+class Protection(msgspec.Struct, frozen=True, kw_only=True):
+    """The figures of a layout, for names and objects of every size, while all its drives are online."""
+
+    catalog_replicas: int
+    drives_without_outage: int
+    """Any this many drives can fail at once while all requests keep working."""
+    drives_without_loss: int
+    """Any this many drives can be lost at once without losing an object that has all its shards and replicas."""
+    small_bytes_per_byte: float
+    """For objects between the inline limit and 128 KiB."""
+    medium_bytes_per_byte: float
+    """For objects of up to 512 KiB."""
+
+    def text(self) -> str:
+        return (
+            f"{counted(self.catalog_replicas, 'catalog replica')}; requests survive the loss of "
+            f"{counted(self.drives_without_outage, 'drive')}, and stored objects of {self.drives_without_loss}"
+        )
+
+
+def protection_of(ring: Ring, catalog_replicas: int, *, is_reduced: bool = False) -> Protection:
+    """No drive has two shards of a block or two replicas of a partition, so the figures do not depend on the placement."""
+    schemes = schemes_of(ring)
+    parity = min(scheme.m for scheme in stored_schemes(ring, is_reduced=is_reduced))
+    return Protection(
+        catalog_replicas=catalog_replicas,
+        drives_without_outage=min(parity, catalog_replicas - majority_size(catalog_replicas)),
+        drives_without_loss=min(parity, catalog_replicas - 1),
+        small_bytes_per_byte=round(schemes.small.width / schemes.small.k, 3),
+        medium_bytes_per_byte=round(schemes.medium.width / schemes.medium.k, 3),
+    )
