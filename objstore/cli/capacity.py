@@ -25,7 +25,8 @@ _EMPTY_MAX: Final = 0.05
 _DRIVES: Final = re.compile(r"(?:([0-9]{1,4})\s*x)?(.{0,40})", re.IGNORECASE | re.DOTALL)
 _HELP: Final = """Plan a store: show the usable capacity and the survived losses of each choice of `objstore-node tolerance`.
 
-No server is needed. One node is a standalone server. The capacity is for objects above 512 KiB, until one drive is full.
+No server is needed. One node is a standalone server. The figures are those of a new store.
+The capacity is for objects above 512 KiB, until one drive is full.
 `--survive two-nodes` protects only object data against the loss of two nodes. `tolerance 2` also protects the metadata.
 
 \b
@@ -125,18 +126,21 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
         command = (
             f"objstore-node tolerance {f'--survive {one.data}' if one.data else one.tolerance}"
         )
-        if not (one.scheme and one.capacity and one.survives):
+        if not (one.scheme and one.capacity and one.survives and one.protection):
             yield f"{title}: not possible, because `{command}` {one.reason}."
             continue
         yield f"{title}: {scheme_text(one.scheme)}, {one.bytes_per_byte:.2f} bytes on disk per byte"
         yield f"  Usable:         {_both(one.capacity.usable_bytes)}"
         if (empty := 1 - one.capacity.utilization) > _EMPTY_MAX:
             yield f"                  {empty:.0%} of the raw space stays empty when {one.capacity.first_full[0]} is full"
+        small, medium = one.protection.small_bytes_per_byte, one.protection.medium_bytes_per_byte
+        yield f"  Small objects:  {small:.2f} bytes per byte up to 128 KiB, {medium:.2f} up to 512 KiB"
         yield f"  Data survives:  {_survived(one.survives)}"
+        yield f"  Lost drives:    {one.protection.text()}"
         if one.tolerance > 1:
             yield "  Metadata:       survives two failed nodes or drives at once, and all requests keep working"
-        else:
-            yield "  Metadata:       two failed nodes or drives at once can stop requests and lose the newest changes"
+        elif one.survives.nodes is not None:
+            yield "  Metadata:       two failed nodes at once can stop requests and lose the newest changes"
         yield f"  Choose with:    {command}"
     yield ""
     yield "Leave free space for each drive's reserve, and for the rebuild of a lost drive or node."

@@ -8,7 +8,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from objstore.cluster.tolerance import domains_needed
+from objstore.cluster.ring_builder import ReplicaRule
+from objstore.cluster.tolerance import can_lose_two_drives, domains_needed
+from objstore.drives.startup_plan import REPLICATED_MIN
 from objstore.membership.loss_limits import StoreState, loss_limits
 from objstore.model.fault_tolerance import LossLimits
 from objstore.model.names import DriveId, NodeId, Zone
@@ -26,6 +28,7 @@ from objstore.placement import (
 from objstore.replication.goals import TWO_NODES, default_goal
 from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN, choose_layout, coded_ring
 from objstore.replication.placement_report import RingCapacity, ring_capacity
+from objstore.replication.protection import Protection, protection_of
 from objstore.replication.quorums import Place
 from objstore.replication.scheme import scheme_for, scheme_for_nodes, schemes_of
 
@@ -53,6 +56,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
     capacity: RingCapacity | None = None
     survives: LossLimits | None = None
     """The losses that the data of objects of every size survives."""
+    protection: Protection | None = None
 
 
 def plan_capacity(nodes: Sequence[PlannedNode]) -> list[Choice]:
@@ -84,6 +88,10 @@ def plan_capacity(nodes: Sequence[PlannedNode]) -> list[Choice]:
             reason = f"needs {needed} {'nodes' if is_cluster else 'drives'}, not {count}"
             return msgspec.structs.replace(choice, reason=reason)
         ring = _ring(members, sizes, choice, is_cluster=is_cluster)
+        ring = replace(ring, drive_tolerance=2 if can_lose_two_drives(members) else 1)
+        replicas = ReplicaRule(tolerance, ring.drive_tolerance).replicas(members)
+        if not is_cluster and count < REPLICATED_MIN:
+            replicas = 1
         scheme = schemes_of(ring).large
         state = StoreState(voters=(), rings=[ring], places=places, online=set(sizes), writable=())
         return msgspec.structs.replace(
@@ -92,6 +100,7 @@ def plan_capacity(nodes: Sequence[PlannedNode]) -> list[Choice]:
             bytes_per_byte=round(scheme.width / scheme.k, 3),
             capacity=ring_capacity(ring, sizes, scheme),
             survives=loss_limits(state)[0],
+            protection=protection_of(ring, replicas),
         )
 
     goals = (*FURTHER_DRIVES, TWO_NODES) if is_cluster else (None,)

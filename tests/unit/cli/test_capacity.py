@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -19,13 +21,16 @@ from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY
 from objstore.cluster.nodes import STORAGE, record_node
+from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING
+from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.membership.fault_tolerance import Survey, ToleranceHandler
 from objstore.model.errors import InvalidArgument
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.placement import ONE_ZONE
 from objstore.replication.data_rings import open_rings, read_rings
 from objstore.replication.goals import founding_item
+from objstore.replication.protection import protection_of
 from tests.unit.membership.test_redundancy import Room
 
 EXTENDED = [pytest.mark.system, pytest.mark.extended]
@@ -58,6 +63,7 @@ async def found(control, nodes):
     for key, value in {
         CLUSTER_KEY: b"id",
         NEW_CLUSTER_KEY: b"",
+        DRIVE_TOLERANCE_KEY: b"2",
         **founding_item("auto", len(nodes)),
     }.items():
         await control.put(key, value)
@@ -105,12 +111,35 @@ def test_each_choice_is_what_a_store_reports(layout, tmp_path):
             rings = await read_rings(control)
             await control.put(BALANCED_RING, b"%d" % rings.version)
             limits = (await handler.report()).no_data_loss
+            if len(nodes) > 1:
+                catalog = await cluster_metadata_ring(control, None, len(nodes))
+                protection = protection_of(rings.current, catalog.width)
+                assert choice["protection"] == msgspec.to_builtins(protection)
+                assert protection.drives_without_loss == min(limits.drives.count, catalog.width - 1)
         assert choice["scheme"] == f"{rings.scheme.k}+{rings.scheme.m}"
         assert choice["capacity"]["usable_bytes"] == pytest.approx(plan.usable_bytes, rel=0.01)
         assert choice["survives"] == json.loads(msgspec.json.encode(limits))
 
     for number, choice in enumerate(choices):
         asyncio.run(compare(choice, tmp_path / f"{number}.sqlite"))
+
+
+@pytest.mark.parametrize(
+    "nodes", [1, 4, pytest.param(3, marks=EXTENDED), pytest.param(5, marks=EXTENDED)]
+)
+def test_the_manual_has_the_same_figures(nodes):
+    page = (Path(__file__).parents[3] / "docs" / "sizing.md").read_text()
+    rows = re.findall(rf"(?m)^\| {nodes} × (\d+) \| (.*) \|$", page)  # noqa: RUF001 - as in the manual
+    assert rows
+    for drives, row in rows:
+        output = run(f"--nodes {nodes} --drives {drives} --drive-size 8TB --json").output
+        choices = json.loads(output)["choices"]
+        default = next(one for one in choices if one["is_default"])
+        figures = [*default["protection"].values(), default["bytes_per_byte"]]
+        assert row == " | ".join(f"{figure:.3g}" for figure in figures)
+        for one in choices[:3] if nodes > 1 and drives == "4" else ():
+            scheme = one["scheme"].replace("1+2", "3 copies")
+            assert f"| {one['capacity']['usable_bytes'] / 1e12:.3g} TB ({scheme}) |" in page
 
 
 def test_the_text_says_what_is_not_survived():
@@ -127,7 +156,7 @@ def test_the_text_says_what_is_not_survived():
 def test_the_text_tells_two_nodes_from_tolerance_2():
     *_, data_only, everything = run("--nodes 5 --drive-size 1TB").output.split("Option")
     assert "tolerance --survive two-nodes" in data_only
-    assert "Metadata:       two failed nodes or drives at once can stop requests" in data_only
+    assert "Metadata:       two failed nodes at once can stop requests" in data_only
     assert "tolerance 2" in everything
     assert "Metadata:       survives two failed nodes or drives" in everything
 
