@@ -11,10 +11,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import product
 from typing import Final
 
 from objstore.placement import Member, Ring, assign
+from objstore.placement.assign import kept_rows
+from objstore.placement.moves import align_row
 from objstore.placement.ring import key_hash64, pack_table
+from objstore.placement.shares import Domains, find_domains
 
 __all__ = ["STRIPES", "assign_striped"]
 
@@ -52,10 +56,48 @@ def assign_striped(
         ring = assign(
             members, before, partitions_count=partitions_count, width=width, version=version
         )
-        rings.append(_reordered(ring, sorted(range(partitions_count), key=order.__getitem__)))
+        ring = _reordered(ring, sorted(range(partitions_count), key=order.__getitem__))
+        rings.append(_on_most_nodes(ring, previous))
         if _imbalance(rings[-1]) <= TOLERANCE:
             break
     return min(rings, key=_imbalance)
+
+
+def _on_most_nodes(ring: Ring, previous: Ring | None) -> Ring:
+    """Exchange replicas between partitions, so that few partitions have two replicas on one node and none on another.
+
+    `assign` only caps the replicas per node. Five replicas on four nodes survive a node and then a drive only if they use all
+    four nodes. An exchange keeps the load of every drive, and never takes a node away from a partition.
+    """
+    domains = find_domains(ring.members, width=ring.width)
+    node_of, rows = domains.node_of, [list(row) for row in ring.rows()]
+    nodes_max = min(ring.width, len({node_of[drive] for drive in domains.drives}))
+    for row in rows:
+        for other in rows:
+            if len({node_of[drive] for drive in row}) == nodes_max:
+                break
+            _exchange(row, other, domains)
+    if previous is not None:  # An exchange can return a drive to its old partition.
+        rows = [*map(align_row, kept_rows(ring.members, previous, width=ring.width), rows)]
+    return replace(ring, table=pack_table(rows))
+
+
+def _exchange(row: list[int], other: list[int], domains: Domains) -> None:
+    """Give `row` a drive of a node that it lacks and that `other` has twice, if the caps allow an exchange."""
+    node_of = domains.node_of
+    ours, theirs = (Counter(node_of[drive] for drive in each) for each in (row, other))
+    given = [drive for drive in row if ours[node_of[drive]] > 1 and drive not in other]
+    taken = [drive for drive in other if theirs[node_of[drive]] > 1 and not ours[node_of[drive]]]
+    for one, two in product(given, taken):
+        new_row = [two if drive == one else drive for drive in row]
+        new_other = [one if drive == two else drive for drive in other]
+        if all(
+            max(Counter(domain_of[drive] for drive in each).values()) <= cap
+            for each in (new_row, new_other)
+            for domain_of, cap in ((node_of, domains.node_cap), (domains.zone_of, domains.zone_cap))
+        ):
+            row[:], other[:] = new_row, new_other
+            return
 
 
 def _reordered(ring: Ring, order: Sequence[int]) -> Ring:

@@ -24,7 +24,7 @@ from objstore.placement.ring import PARTITIONS_MAX, Ring, pack_table
 from objstore.placement.sample import first_rows
 from objstore.placement.shares import find_domains, find_shares
 
-__all__ = ["assign"]
+__all__ = ["assign", "kept_rows"]
 
 
 def assign(
@@ -48,11 +48,11 @@ def assign(
     if previous is None:
         rows = first_rows(ordered, domains, shares, partitions_count=partitions_count, width=width)
     else:
-        rows = next_rows(_kept(ordered, previous, width=width), domains, shares)
+        rows = next_rows(kept_rows(ordered, previous, width=width), domains, shares)
     return Ring(version, partitions_count, width, ordered, pack_table(rows))
 
 
-def _kept(
+def kept_rows(
     members: tuple[Member, ...], previous: Ring, *, width: int
 ) -> list[tuple[int | None, ...]]:
     """Return the previous table as indices into `members`. A slot is None if it is new, or its drive is gone or draining."""

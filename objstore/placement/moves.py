@@ -26,7 +26,7 @@ import xxhash
 from objstore.model.errors import check
 from objstore.placement.shares import Domains, Shares
 
-__all__ = ["next_rows"]
+__all__ = ["align_row", "next_rows"]
 
 Step = tuple[int, int, int]
 """The move of one slot: the partition, the drive that gives the slot up, and the drive that takes it."""
@@ -44,7 +44,7 @@ def next_rows(
     table = _Table(kept, domains, shares.high)
     _level_out(table, shares.high)
     _level_out(table, shares.low)
-    return [_align(old, row) for old, row in zip(kept, table.rows, strict=True)]
+    return [align_row(old, row) for old, row in zip(kept, table.rows, strict=True)]
 
 
 class _Table:
@@ -322,7 +322,7 @@ class _Search:
         return path[::-1]
 
 
-def _align(old: Sequence[int | None], row: list[int]) -> list[int]:
+def align_row(old: Sequence[int | None], row: list[int]) -> list[int]:
     """Order a row so that drives that stay keep their old slots, and new drives fill the other slots in order."""
     held = frozenset(row)
     aligned = [drive if drive in held else None for drive in old]

@@ -91,3 +91,21 @@ def test_replicas_and_leaders_of_every_bucket_are_balanced_over_six_nodes(drives
         assert cluster.worst_led(5) <= 1.6  # Only nodes that hold its partitions can step in.
         cluster.settle()
         assert cluster.worst_led(6) <= 1.5
+
+
+def test_five_replicas_use_all_four_nodes_again_after_drives_have_returned():
+    """A partition on only three nodes would not survive a node and then a drive."""
+    drives = [Member(f"d{number}", f"n{number // 4}", "zone") for number in range(16)]
+    ring = None
+    for version, absent in enumerate([(), (0,), (0, 1), (), (4, 5, 6, 7), ()], 1):
+        members = sort_members(one for number, one in enumerate(drives) if number not in absent)
+        previous, ring = (
+            ring,
+            assign_striped(
+                members, ring, partitions_count=PARTITIONS_COUNT, width=5, version=version
+            ),
+        )
+        assert not validate(ring)
+        assert previous is None or not validate_change(previous, ring)
+        if len(absent) <= 1:
+            assert {len({ring.members[at].node for at in row}) for row in ring.rows()} == {4}
