@@ -11,12 +11,14 @@ missing. Leaving the block thaws, unmounts and detaches everything, whatever the
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 import time
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkstemp
@@ -31,6 +33,8 @@ _SIZE_MIB: Final = 192
 _TOOLS: Final = ("mkfs.ext4", "mount", "umount", "losetup", "fsfreeze", "e2fsck")
 _AGAIN_S: Final = 0.05
 _FILLER: Final = "somebody-elses-file"
+_EXT4_IOC_SHUTDOWN: Final = 0x8004587D
+_NO_LOG_FLUSH: Final = 2
 
 
 class LoopDrives:
@@ -49,12 +53,8 @@ class LoopDrives:
     def __enter__(self) -> Self:
         try:
             for number, directory in enumerate(self.directories):
-                directory.mkdir()
-                with self._image(number).open("wb") as image:
-                    image.truncate(self._size_mib << 20)
-                _run("mkfs.ext4", "-q", "-m0", *self._options, str(image.name))
-                self.mount(number)
-                shutil.rmtree(directory / "lost+found")
+                directory.mkdir(parents=True)
+                self.mount_new(number)
         except BaseException:
             self.close()
             raise
@@ -79,6 +79,43 @@ class LoopDrives:
         """Put the filesystem in its place, as after a repair of the drive."""
         options = "loop,errors=remount-ro,discard"  # what is deleted takes no room in the image
         _run("mount", "-o", options, str(self._image(number)), str(self.directories[number]))
+
+    def mount_new(self, number: int) -> None:
+        """Mount an empty filesystem in place of one that is unmounted."""
+        self._image(number).unlink(missing_ok=True)
+        with self._image(number).open("wb") as image:
+            image.truncate(self._size_mib << 20)
+        _run("mkfs.ext4", "-q", "-m0", *self._options, str(image.name))
+        self.mount(number)
+        shutil.rmtree(self.directories[number] / "lost+found")
+
+    def save(self, number: int) -> None:
+        """Copy the image of a drive, as a volume snapshot does."""
+        with self._quiescent(number):
+            _run("cp", "--sparse=always", str(self._image(number)), str(self._saved(number)))
+
+    def mount_saved(self, number: int) -> None:
+        """Mount the copy that `save` made in place of a filesystem that is unmounted."""
+        self._saved(number).replace(self._image(number))
+        self.mount(number)
+
+    def swap(self, one: int, other: int) -> None:
+        """Mount two drives that are not in use at each other's directory."""
+        self.unmount(one)
+        self.unmount(other)
+        spare = self._image(one).rename(self._base / "swapped.img")
+        self._image(other).rename(self._image(one))
+        spare.rename(self._image(other))
+        self.mount(one)
+        self.mount(other)
+
+    def fail(self, number: int) -> None:
+        """Shut the filesystem down. Calls then fail with EIO, and what was not synced is lost."""
+        descriptor = os.open(self.directories[number], os.O_RDONLY)
+        try:
+            fcntl.ioctl(descriptor, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
+        finally:
+            os.close(descriptor)
 
     def unmount(self, number: int) -> None:
         """Take the filesystem away under those who use it."""
@@ -155,6 +192,20 @@ class LoopDrives:
 
     def _image(self, number: int) -> Path:
         return self._base / f"d{number}.img"
+
+    def _saved(self, number: int) -> Path:
+        return self._base / f"d{number}.saved.img"
+
+    @contextmanager
+    def _quiescent(self, number: int) -> Iterator[None]:
+        is_mounted = os.path.ismount(self.directories[number])
+        if is_mounted:
+            self.freeze(number)
+        try:
+            yield
+        finally:
+            if is_mounted:
+                self.thaw(number)
 
     def _device(self, number: int) -> str:
         listed = _run("losetup", "-n", "-O", "NAME", "-j", str(self._image(number)))
