@@ -218,7 +218,9 @@ async def cluster_metadata_ring(
     }
     rule = await _replica_rule(control, [member for member in members if member.node in storing])
     count = listed_count - gateways
-    waits_for_five = newest is None and rule.tolerance > 1 and count >= _WIDE
+    if count < _WIDE:
+        rule = rule._replace(tolerance=1)
+    waits_for_five = newest is None and rule.tolerance > 1
     return ring_of_nodes(
         newest,
         members,

@@ -150,9 +150,9 @@ class ToleranceHandler:
             is_reached=ring.tolerance == 1 or lowest >= min(ring.tolerance, scheme.m),
             notes=(
                 *self._notes(tolerance, state.rings),
-                *_drive_notes(ring),
                 *_quorum_notes(no_data_loss.drives),
                 *await asyncio.to_thread(_goal_notes, ring),
+                *_drive_notes(ring),
             ),
         )
 

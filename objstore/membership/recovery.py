@@ -306,7 +306,7 @@ class Recovery:
         self._source.forget_servers()
 
     async def _join(self, _request: None) -> None:
-        self._source.forget_servers()
+        self._home.control.on_wrong_etcd()
         self._home.control.reconnect()
         self._home.join()
 

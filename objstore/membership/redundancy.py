@@ -17,7 +17,7 @@ from objstore.rpc.router import Router
 __all__ = ["SAFETY", "NextLoss", "Redundancy", "RedundancyHandler", "line_of"]
 
 NextLoss: TypeAlias = Literal["nothing", "writes", "pause", "data"]
-"""The effect of losing one more node: none, no large writes, unavailability until a node returns, or data loss."""
+"""The effect of losing one more node: none, failing writes, unavailability until a node returns, or data loss."""
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,7 +97,8 @@ class RedundancyHandler:
             or etcd_missing
             or survey.control_error  # These name the cause themselves.
         )
-        catalog = [count > 0 for component, count in writes if component == "catalog"]
+        catalog = [count > 0 for component, count in reads if component == "catalog"]
+        with_space = [count > 0 for component, count in writes if component == "catalog"]
         staying = [member.drive for member in state.rings[-1].members if not member.is_draining]
         rebuilding = {
             state.places[drive].node for drive in state.online if drive in state.rebuilding
@@ -106,7 +107,7 @@ class RedundancyHandler:
         redundancy = Redundancy(
             catalogue=sum(catalog) / len(catalog) if catalog and has_failover else 0.0,
             data=float(dict(reads)["data"] > 0),
-            is_writable="data" not in broken,
+            is_writable="data" not in broken and with_space == catalog,
             is_missing_some=bool(survey.cut_off) or any(d not in state.online for d in staying),
             etcd_missing=etcd_missing,
             control_error=survey.control_error,
@@ -126,7 +127,7 @@ def line_of(safety: Redundancy) -> str:
     if cause := _cause(safety):
         return f"The cluster cannot tolerate the loss of a node: {cause}"
     return (
-        "If a node fails, all data stays readable, but large objects cannot be written: "
+        "If a node fails, all data stays readable, but some objects cannot be written: "
         "too few nodes with working drives and free space would remain."
     )
 

@@ -19,6 +19,9 @@ import pytest
 from objstore.cluster import ring_builder, rings
 from objstore.cluster.control.store import Change, Item, Precondition
 from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.feature_level import LEVEL_KEY
+from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
+from objstore.model.features import DRIVE_TOLERANCE
 from objstore.cluster.nodes import GATEWAY, NODES, STORAGE, record_node
 from objstore.consensus import ReplicaId
 from objstore.membership.catalog import publisher
@@ -191,6 +194,9 @@ class Node:
         self.name = name
         self.replica = None if is_gateway else ReplicaId(f"r-{name}")
         self.disk: Disk = {}
+        self.more_disks: dict[ReplicaId, Disk] = {}
+        """The working drives besides the first."""
+        self.stores: dict[ReplicaId, SimulatedStore] = {}
         self.mirror = Mirror(self, 0)
         self.state = "off"
         """`off`, `running`, `paused`, or `starting` while it responds only to heartbeats."""
@@ -202,8 +208,16 @@ class Node:
         self.linked: set[Node] = set()
         """The nodes that it can exchange messages with, itself included."""
         self.peers: list[Peer] = []
-        self.store: SimulatedStore | None = None
         self._up: set[NodeId] = set()
+
+    @property
+    def store(self) -> SimulatedStore | None:
+        """The store of the first drive."""
+        return None if self.replica is None else self.stores.get(self.replica)
+
+    @property
+    def disks(self) -> dict[ReplicaId, Disk]:
+        return ({self.replica: self.disk} if self.replica else {}) | self.more_disks
 
     @property
     def reaches_etcd(self) -> bool:
@@ -217,6 +231,7 @@ class Node:
         parts: Any = control, self.peers
         self.map = PartitionMap(parts[0], self.name, parts[1])
         self.host = NodeHost(self.map, node_id=self.name)
+        self.host.clock = cluster.clock
         self.coordination = Coordination(
             parts[0], self.map, self.host, parts[1], self.is_down, cluster.clock
         )
@@ -227,22 +242,31 @@ class Node:
         self.router = Router()
         self.coordination.register(self.router)
         self.availability.register(self.router)
-        self.store = None
+        self.stores = {}
         for item in control.items.values():
             self.learn(Change(item.key, item.value, item.revision))
-        if self.replica is not None:
+        for replica, disk in self.disks.items():
             store: Any = SimulatedStore(
-                self.replica,
-                self.disk,
+                replica,
+                disk,
                 self._reach,
                 self.host.on_report,  # type: ignore[arg-type]  # a stand-in
                 cluster.committed,
             )
-            self.store = store
+            self.stores[replica] = store
             self.host.add(store)
 
     def stop(self, state: str = "off") -> None:
-        self.state, self.store, self.router, self.peers = state, None, Router(), []
+        self.state, self.stores, self.router, self.peers = state, {}, Router(), []
+
+    def lose_drive(self, replica: ReplicaId) -> None:
+        """Fail a drive of this running node permanently."""
+        if replica == self.replica:
+            self.replica, self.disk = None, {}
+        self.more_disks.pop(replica, None)
+        del self.stores[replica]
+        self.host.remove(replica)
+        self.cluster.rewire()
 
     def is_down(self, node: NodeId) -> bool:
         return node not in self._up
@@ -266,8 +290,9 @@ class Node:
         if self.map.ring is None or self.replica is None:
             return
         for partition, members in members_of(self.map.ring).items():
-            if self.replica in members.voters:
-                self.cluster.committed[partition] = self.disk[partition] = Log(membership=members)
+            for replica, disk in self.disks.items():
+                if replica in members.voters:
+                    self.cluster.committed[partition] = disk[partition] = Log(membership=members)
         self.host.find_members()
         finish(self.cluster.etcd.put(FOUNDERS + self.name, b"1"))
 
@@ -282,14 +307,14 @@ class Node:
 
     def _reach(self, replica: ReplicaId) -> SimulatedStore | None:
         node = self.cluster.homes[replica]
-        return node.store if node in self.linked else None
+        return node.stores.get(replica) if node in self.linked else None
 
 
 class Cluster:
     """The nodes, the network and etcd. Call `rewire` after changing the state of a node or the cuts."""
 
     def __init__(
-        self, random: Random, count: int, *, gateways: int = 0, name_format: str = "n{}"
+        self, random: Random, count: int, *, gateways: int = 0, name_format: str = "n{}", drives: int = 1
     ) -> None:
         """Bootstrap a cluster, and return when its partitions are served."""
         self.random = random
@@ -307,6 +332,10 @@ class Cluster:
         self.on_write: Callable[[Node, str, float], None] = lambda *_: None
         """Receives the writer, the key and the sending time of each successful write."""
         self._turning: list[Peer] = []
+        self._drives = drives
+        if drives > 1:
+            finish(self.etcd.put(LEVEL_KEY, b"%d" % DRIVE_TOLERANCE.level))
+            finish(self.etcd.put(DRIVE_TOLERANCE_KEY, b"2"))
         self._names = map(name_format.format, range(1000))
         for number in range(count + gateways):
             self.register(is_gateway=number >= count)
@@ -326,10 +355,11 @@ class Cluster:
     def register(self, *, is_gateway: bool = False) -> Node:
         """Record a new node and its drive, without starting it."""
         node = Node(self, NodeId(next(self._names)), is_gateway=is_gateway)
-        if node.replica is not None:
-            self.homes[node.replica] = node
-            record = DriveRecord(DriveId(node.replica), "/data", node=node.name)
-            finish(self.etcd.put(DRIVES + node.replica, msgspec.json.encode(record)))
+        node.more_disks = {ReplicaId(f"{node.replica}.{n}"): {} for n in range(1, self._drives)}
+        for replica in node.disks:
+            self.homes[replica] = node
+            record = DriveRecord(DriveId(replica), "/data", node=node.name)
+            finish(self.etcd.put(DRIVES + replica, msgspec.json.encode(record)))
         self.record(node, address=node.name, roles=(GATEWAY,) if is_gateway else (GATEWAY, STORAGE))
         for other in self.nodes:
             other.peers.append(Peer(other, node))
@@ -371,8 +401,8 @@ class Cluster:
             one.linked.discard(other)
             other.linked.discard(one)
         for node in self.running:
-            if node.store is not None:
-                node.store.rejoined()
+            for store in node.stores.values():
+                store.rejoined()
             for peer in node.peers:
                 is_linked = peer.target in node.linked
                 if is_linked == peer.is_connected or (is_linked and node.failed_at == self.now):
@@ -398,9 +428,9 @@ class Cluster:
         for node in nodes:
             node.mirror.catch_up()
         for node in nodes:
-            if node.store is not None:
-                node.host.align()
-                node.store.work()
+            node.host.align()
+            for store in node.stores.values():
+                store.work()
 
     def flush_writes(self, until: float) -> None:
         """Let the delayed writes reach etcd."""

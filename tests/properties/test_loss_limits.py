@@ -18,13 +18,17 @@ import msgspec
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, DRAINED, STORAGE, record_node
+from objstore.cluster.ring_builder import ReplicaRule
 from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, read_rings
-from objstore.cluster.tolerance import store_tolerance
+from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
+from objstore.consensus import Membership
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.membership.fault_tolerance import Survey, ToleranceHandler
 from objstore.membership.loss_limits import Voters
 from objstore.membership.redundancy import RedundancyHandler
+from objstore.metadata.replicas.plan import to_demote
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent
 from objstore.placement import Member, assign
@@ -40,7 +44,7 @@ from tests.unit.membership.test_redundancy import Room, no_etcd_missing
 FIRST = int(os.environ.get("OBJSTORE_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("OBJSTORE_TOPOLOGIES", "50")))
 PARTITIONS = 16
-GUARANTEES = ("no_data_loss", "reads", "writes")
+GUARANTEES = ("no_data_loss", "reads", "writes", "older_writes")
 KINDS = ("nodes", "drives", "zones", "drives_after_node")
 GOALS = ("", "node", "node+drive", "node+drive")
 LOSSES_MAX = 3
@@ -62,6 +66,9 @@ class Store:
             await self.add_node(0 if self.is_cluster else random.randint(3, 12))
         if len(self.nodes if self.is_cluster else self.places) >= 5 and random.random() < 0.3:
             await store_tolerance(self.control, 2)
+        if random.random() < 0.6:
+            await FeatureGate(self.control).finalize()
+            await store_drive_tolerance(self.control, 2)
         await data_rings.update_ring(
             self.control, random.choice(GOALS) if self.is_cluster else None
         )
@@ -173,14 +180,15 @@ class Store:
         self.intact = {drive for drive in online if random.random() > 0.01}
         self.writable = {drive for drive in online if random.random() > 0.05}
         self.drives = {drive: OfflineDrive(drive, "lost") for drive in self.places}
-        self.drives |= {drive: Room(100 * (drive in self.writable)) for drive in online}
+        self.drives |= {drive: Room(100 * (drive in self.writable), drive) for drive in online}
         for drive in set(online) - self.intact:
             await mark_for_rebuild(self.control, drive)
 
     def elect(self):
         """Return the catalog, with some replicas behind, and in a cluster also etcd and the coordinator's electorate."""
-        random, size = self.random, 2 * self.ring.tolerance + 1
+        random, rule = self.random, ReplicaRule(self.ring.tolerance, self.ring.drive_tolerance)
         members = [Member(d, p.node or d, p.zone or "z") for d, p in self.places.items()]
+        size = rule.replicas(members)
         catalog = assign(members, None, partitions_count=8, width=size, version=1)
         groups = []
         for replicas in map(catalog.homes, range(8)):
@@ -194,7 +202,8 @@ class Store:
                 list(last.values()), random.choice([3, 5]) if len(last) >= 5 else 3
             )
             up = tuple(place for place in seats if place.drive in self.intact)
-            groups.append(Voters("etcd", len(seats), up, up))
+            mirrors = [self.places[d] for d in sorted(self.intact) if rule.drive_tolerance > 1]
+            groups.append(Voters("etcd", len(seats), up, up, mirrors=tuple(mirrors)))
             up = tuple(last[node]._replace(drive="") for node in self.running)
             groups.append(Voters("coordinator", len(last), up, up, holds_data=False))
         return [g if 2 * len(g.current) > g.size else g._replace(current=()) for g in groups]
@@ -247,14 +256,20 @@ class Store:
                 for s in self.schemes(ring, is_reduced=False)
             }
             self.writes[shape] = all(stored.values()) or (
-                schemes.has_goal and stored[schemes.small]
+                schemes.falls_back and write(ring, schemes.copies, 0, usable).is_durable
             )
         return self.writes[shape]
 
-    def broken(self, guarantee, first, gone):
+    def broken(self, guarantee, kind, first, gone):
         """Return the components that fail a guarantee."""
         has_data = self.takes_data(gone) if guarantee == "writes" else self.keeps_data(gone)
-        failing = {g.component for g in self.voters if not group_holds(g, guarantee, first, gone)}
+        full = self.places.keys() - self.writable if guarantee == "writes" else set()
+        failing = {
+            g.component
+            for g in self.voters
+            if not group_holds(g, guarantee, first, gone, full)
+            and not (kind.startswith("drives") and is_rebuilt(g, guarantee, gone))
+        }
         return failing if has_data else failing | {"data"}
 
 
@@ -282,14 +297,32 @@ def write(ring, scheme, partition, working_drives, *, is_hasty=False):
     return block
 
 
-def group_holds(group, guarantee, first, gone):
+def is_rebuilt(group, guarantee, gone):
+    """The last change may be in only one mirror of each node."""
+    mirrors = group.mirrors
+    if guarantee == "no_data_loss":
+        mirrors = {place.node: place for place in mirrors}.values()
+    return group.current and any(gone.isdisjoint(place) for place in mirrors)
+
+
+def group_holds(group, guarantee, first, gone, full):
     def left(places, lost=gone):
         return [place for place in places if lost.isdisjoint(place)]
 
-    majority = group.size // 2 + 1
-    if guarantee != "no_data_loss":
+    majority = usual = group.size // 2 + 1
+    if len(group.current) == group.size and group.component == "catalog":
+        nodes = {place.drive: place.node for place in group.current}
+        demoted = to_demote(Membership(tuple(nodes)), nodes.get, first)
+        majority = (group.size - len(demoted)) // 2 + 1
+    if guarantee in {"reads", "writes"}:
         is_needed = gone or guarantee == "writes" or group.component == "catalog"
-        return not is_needed or len(left(group.current)) >= majority
+        works = (
+            len(left(group.current, first | full)) >= usual
+            and len(left(group.current, gone | full)) >= majority
+        )
+        return not is_needed or works
+    if guarantee == "older_writes" and left(group.current):
+        return True
     # A working group stores its next entry on any online majority. Otherwise any majority may have the last one.
     online = (
         left(group.online, first) if len(left(group.current, first)) >= majority else group.online
@@ -301,7 +334,9 @@ def group_holds(group, guarantee, first, gone):
 
 def check_limit(store, guarantee, kind, limit, *, is_exact):
     def components(size):
-        return set().union(*(store.broken(guarantee, *loss) for loss in store.losses(kind, size)))
+        return set().union(
+            *(store.broken(guarantee, kind, *loss) for loss in store.losses(kind, size))
+        )
 
     # Larger sets of drives are too many, and only writes without any voters get that far.
     size_max = (
@@ -331,7 +366,7 @@ async def check_store(store, seen):
     if store.is_cluster and store.voters:
         verdicts = RedundancyHandler(handler, no_etcd_missing)
         safety, cost = await verdicts.redundancy(), await verdicts.next_loss()
-        kept, reads, writes = (getattr(report, name).nodes.count > 0 for name in GUARANTEES)
+        kept, reads, writes, _ = (getattr(report, name).nodes.count > 0 for name in GUARANTEES)
         assert (
             safety.is_whole == (reads and writes and not safety.rebuilding) == (cost == "nothing")
         )

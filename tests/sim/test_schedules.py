@@ -11,6 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from objstore.consensus import ChangeKind
+from tests.kit.log_simulation import faults
+from tests.kit.log_simulation.faults import Fault
+from tests.kit.log_simulation.replica import SimReplica
 from tests.kit.log_simulation.campaign import Figures, run_schedule, run_schedules
 from tests.tiers import scaled
 
@@ -29,6 +33,28 @@ def test_random_schedules_keep_every_promise(block):
     assert figures.schedules == size
     assert figures.entries > size
     assert figures.epochs > size
+
+
+def test_five_replicas_stay_linearizable_while_two_become_learners(monkeypatch):
+    """No store is lost here: three voters are not meant to survive what five do."""
+    odds = faults._ODDS | {Fault.LAYOUT_CHANGES: 1, Fault.WIPED_DISKS: 0, Fault.BIT_FLIPS: 0}
+    change, voters = SimReplica.change, set()
+
+    def demote(cluster, random):
+        cluster.operator.demote(random.choice((200, 500, 1_000)))
+
+    def record(replica, step):
+        if step.kind is ChangeKind.PROMOTE:
+            voters.add(len(replica.log.membership.voters))
+        change(replica, step)
+
+    monkeypatch.setattr(faults, "_SIZES", (5,))
+    monkeypatch.setattr(faults, "_ALL", tuple(odds.items()))
+    monkeypatch.setitem(faults.INJECTIONS, Fault.LAYOUT_CHANGES, (2, demote))
+    monkeypatch.setattr(SimReplica, "change", record)
+    count = SCHEDULES // 10
+    assert run_schedules(range(FIRST_SEED, FIRST_SEED + count)).schedules == count
+    assert voters == {3, 4}
 
 
 def kept_seeds():

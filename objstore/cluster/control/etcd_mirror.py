@@ -187,7 +187,7 @@ class EtcdMirror:
     @property
     def cluster(self) -> str:
         """The ID of the cluster whose data the mirror holds; empty if it has none yet."""
-        item = self._reader.get(CLUSTER_KEY)
+        item = self._local(CLUSTER_KEY)
         return "" if item is None else item.value.decode()
 
     @property
@@ -212,7 +212,7 @@ class EtcdMirror:
         await self._until(lambda: self._position.order >= position.order)
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
-        return self._reader.last_change(prefix, after_revision=after_revision)
+        return self.files.read(lambda one: one.last_change(prefix, after_revision=after_revision))
 
     @property
     def is_behind(self) -> bool:
@@ -271,14 +271,17 @@ class EtcdMirror:
         return 0 if self._is_behind else self._state
 
     async def revision(self) -> int:
-        return self._reader.revision()
+        return self.files.read(ControlReader.revision)
 
     async def get(self, key: str) -> Item | None:
         """Read an item from the mirror, or from etcd if the mirror lacks it. Raises `Unavailable` only if etcd is needed."""
-        return self._reader.get(key) or await self._call(EtcdCall("get", key))
+        return self._local(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        return self._reader.list(prefix, after=after, limit=limit)
+        return self.files.read(lambda reader: reader.list(prefix, after=after, limit=limit))
+
+    def _local(self, key: str) -> Item | None:
+        return self.files.read(lambda reader: reader.get(key))
 
     async def put(
         self,

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import apsw
 
@@ -21,6 +21,8 @@ from objstore.cluster.control.store import Change
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 
 __all__ = ["MirrorFiles"]
+
+T = TypeVar("T")
 
 _FLUSH_S: Final = 3.0
 
@@ -33,6 +35,7 @@ class MirrorFiles:
         self._replica = ControlReplica(str(path.parent), path)
         self.reader = ControlReader(path)
         self._copies: dict[Path, ControlReplica] = {}
+        self._reads_copy = False
 
     def close(self) -> None:
         self.reader.close()
@@ -52,8 +55,23 @@ class MirrorFiles:
         files = {self._path: self._replica, **self._copies}
         return [path for path, replica in files.items() if replica.failure is not None]
 
+    def read(self, query: Callable[[ControlReader], T]) -> T:
+        """Run a query. If the first file's drive has failed, a complete copy serves reads until `move_to`."""
+        try:
+            return query(self.reader)
+        except (apsw.IOError, apsw.CantOpenError) as error:
+            self._replica.failure = self._replica.failure or error
+            for path, replica in self._copies.items():
+                if replica.is_idle:
+                    with suppress(apsw.Error):
+                        reader = ControlReader(path)
+                        self.reader.close()
+                        self.reader, self._reads_copy = reader, True
+                        return query(reader)
+            raise
+
     def dump(self) -> ControlDump:
-        return _dump(self.reader)
+        return self.read(_dump)
 
     async def append(self, changes: Sequence[Change]) -> None:
         await self._write(lambda replica: replica.append(*changes))
@@ -62,6 +80,8 @@ class MirrorFiles:
         await self._write(lambda replica: replica.load_dump(dump.items, dump.revision))
 
     async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
+        if self._reads_copy:
+            raise DriveUnavailable("the mirror's drive has failed")
         try:
             await write(self._replica)
         except asyncio.CancelledError:
@@ -101,6 +121,7 @@ class MirrorFiles:
         self.reader.close()
         _abandon(self._replica)
         self._path, self._replica, self.reader = path, replica, reader
+        self._reads_copy = False
 
     async def _readable(self) -> ControlDump | None:
         """Prefer a copy, because the first file is being given up."""

@@ -83,6 +83,11 @@ class ControlReplica:
         """Whether the replica is out of service only because its drive is full. Its file is intact."""
         return isinstance(self.failure, apsw.FullError)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the file has every write that was queued."""
+        return self.failure is None and not self._pending
+
     def load(self) -> ControlState:
         """Read all items and the change history from the replica's file. Raises `CorruptRecord`."""
         return ControlState(self._writer.items(), self._writer.history())
@@ -122,7 +127,7 @@ class ControlReplica:
 
     def close(self) -> None:
         """Close the file. If a write is pending, return at once because it may hang; the writer thread closes the file later."""
-        if self.failure is None and self._pending == 0:
+        if self.is_idle:
             self._writer.close(checkpoint=True)
         else:
             self._thread.submit(lambda: self._writer.close(checkpoint=False))

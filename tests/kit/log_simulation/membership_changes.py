@@ -24,7 +24,7 @@ LOOK_MS = 60
 class Operator:
     """Brings the membership to what is wanted."""
 
-    __slots__ = ("_cluster", "_is_looking", "_random", "_removes_first", "departing", "wanted")
+    __slots__ = ("_cluster", "_demoted", "_demoted_until", "_is_looking", "_random", "_removes_first", "departing", "wanted")
 
     def __init__(self, cluster: Cluster, random: Random, wanted: list[ReplicaId]) -> None:
         self._cluster, self._random = cluster, random
@@ -34,6 +34,15 @@ class Operator:
         """Stores that are lost or to be given up."""
         self._removes_first = random.random() < 0.5
         self._is_looking = False
+        self._demoted: list[ReplicaId] = []
+        self._demoted_until = 0
+
+    def demote(self, duration_ms: int) -> None:
+        """Make two voters learners for a while, whether they run or not, as after the failure of their node."""
+        if self.is_content:
+            self._demoted = self._random.sample(self.wanted, 2)
+            self._demoted_until = self._cluster.loop.now + duration_ms
+            self.look_soon()
 
     def replace(self, old: ReplicaId, new: ReplicaId) -> None:
         """Want one replica instead of another."""
@@ -59,7 +68,7 @@ class Operator:
             change = self._next_step(leader.log.membership)
             if change is not None:
                 self._propose(leader, change)
-            elif leader.membership == leader.log.membership:
+            elif leader.membership == leader.log.membership and not self._is_demoting():
                 self._is_looking = False
                 self._retire(leader.membership)
                 return
@@ -75,6 +84,9 @@ class Operator:
 
     def _next_step(self, membership: Membership) -> MembershipChange | None:
         """Return the step that is due; nothing if the membership is as wanted."""
+        if self._is_demoting():
+            voters = [name for name in self._demoted if membership.is_voter(name)]
+            return MembershipChange(ChangeKind.DEMOTE, voters[0]) if voters else None
         missing = [name for name in self.wanted if name not in membership.members]
         waiting = [name for name in self.wanted if membership.is_learner(name)]
         gone = [name for name in membership.members if name not in self.wanted]
@@ -90,6 +102,9 @@ class Operator:
         if missing:
             return MembershipChange(ChangeKind.ADD_LEARNER, missing[0])
         return None
+
+    def _is_demoting(self) -> bool:
+        return self._cluster.loop.now < self._demoted_until
 
     def _is_up(self, name: ReplicaId) -> bool:
         replica = self._cluster.replicas.get(name)

@@ -7,6 +7,7 @@ import random
 import shutil
 from contextlib import asynccontextmanager
 
+import apsw
 import pytest
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
@@ -100,14 +101,20 @@ def test_a_node_without_any_drive_keeps_its_mirror(tmp_path, is_etcd_there):
     assert mirror_in(only).cluster == "c"
 
 
-def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(tmp_path):
+def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(tmp_path, monkeypatch):
     drives, etcd, member = [drive(tmp_path, name) for name in "abcdefg"], MemoryEtcd(), Member()
+
+    def fail(_key):
+        raise apsw.IOError
 
     async def scenario():
         async with node_on(drives, etcd, member) as home:
             await home.put("buckets/a", b"1")
             etcd.go()
-            home.control.files.reader.close()
+            await until(lambda: mirror_in(drives[1]) == mirror_in(drives[0]))
+            monkeypatch.setattr(home.control.files.reader, "get", fail)
+            await until(lambda: any(c.is_idle for c in home.control.files._copies.values()))
+            assert (await home.get("buckets/a")).value == b"1"
             home.lose("a")
             await until(lambda: member.is_on(drives[1]) and mirror_in(drives[5]).cluster)
             assert (await home.get("buckets/a")).value == b"1"

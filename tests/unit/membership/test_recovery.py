@@ -47,6 +47,7 @@ def node(address, etcd, revision, peers=(), recoveries=0):
         is_following=False,
         is_rebuilt_if_lost=False,
         reconnect=lambda: None,
+        on_wrong_etcd=lambda: None,
         revision=lambda: asyncio.sleep(0, revision),
         list=lambda _: asyncio.sleep(0, items),
     )

@@ -34,8 +34,8 @@ ANY_ONE = "Any one machine can be lost."
 class Room:
     """A drive in service."""
 
-    def __init__(self, free_bytes=100):
-        self._free_bytes = free_bytes
+    def __init__(self, free_bytes=100, drive_id="drive"):
+        self._free_bytes, self.drive_id = free_bytes, drive_id
 
     async def usage(self):
         return DriveUsage(1_000, self._free_bytes, 10, 0, 0, 0)
@@ -171,7 +171,7 @@ def test_two_usable_nodes_need_each_other_for_uploads(play, fault):
             await record_node(control, "n1", partial(msgspec.structs.replace, out=DRAINED))
             await open_rings(control, ())
         line, cost = await cluster.verdict()
-        assert ("large objects cannot be written" in line, cost) == (True, "writes")
+        assert ("some objects cannot be written" in line, cost) == (True, "writes")
 
     play(scenario, 3)
 
@@ -273,7 +273,7 @@ def test_coded_data_survives_a_node_and_then_a_drive(play, nodes_count):
         await cluster.add_drives(3, "node+drive")
         assert await cluster.verdict() == (ANY_ONE, "nothing")
         report = await cluster.tolerance.report()
-        heading, columns, kept, reads, _, note = report.lines()
+        heading, columns, kept, _, reads, _, note, remedy = report.lines()
         assert heading.startswith("Tolerance 1, data node+drive. Losses that are survived now")
         assert columns.endswith("DRIVES AFTER A NODE")
         assert (kept.endswith("  1 (catalog, data)"), reads.endswith("  0 (catalog)")) == (
@@ -281,6 +281,14 @@ def test_coded_data_survives_a_node_and_then_a_drive(play, nodes_count):
             True,
         )
         assert note == "Erasure-coded data does not survive the loss of two nodes."
+        assert "`objstore-node tolerance --drives 2`" in remedy
+        before = (await read_rings(control)).current
+        plan = await cluster.tolerance.choose(1, drives=2)
+        assert (plan.catalog_replicas, plan.new_feature_level) == (5, 5)
+        assert (plan.rewrites_data, plan.rewrites_large_objects) == (True, False)
+        after = (await read_rings(control)).current
+        assert (after.drive_tolerance, after.wide_table) == (2, before.wide_table)
+        assert "--drives" not in "".join((await cluster.tolerance.report()).notes)
 
     play(scenario, nodes_count)
 

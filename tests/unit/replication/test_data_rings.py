@@ -89,6 +89,8 @@ def test_old_rings_are_kept_by_their_version():
     class Ring:
         parity = 0
 
+        drive_tolerance = 1
+
         def table_for(self, _width):
             return self
 

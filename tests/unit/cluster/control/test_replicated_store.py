@@ -125,10 +125,10 @@ def test_loss_of_the_replica_majority_during_a_write_is_reported_as_a_fatal_erro
     """The outcome is unknown until the next start."""
     failures, append = [], ControlReplica.append
 
-    async def fail(copy, change):
-        if copy.name == "c":
-            return await append(copy, change)
-        raise DriveUnavailable("injected")
+    def fail(copy, change):
+        if copy.name != "c":
+            copy.failure = DriveUnavailable("injected")
+        return append(copy, change)
 
     async def scenario():
         async with store_over(tmp_path, on_fatal=failures.append) as store:
