@@ -20,9 +20,8 @@ from objstore.cluster import ring_builder, rings
 from objstore.cluster.control.store import Change, Item, Precondition
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import LEVEL_KEY
-from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
-from objstore.model.features import DRIVE_TOLERANCE
 from objstore.cluster.nodes import GATEWAY, NODES, STORAGE, record_node
+from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.consensus import ReplicaId
 from objstore.membership.catalog import publisher
 from objstore.metadata.coordinator import driver
@@ -33,6 +32,7 @@ from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.replicas import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.rpc.method import Method, Results
 from objstore.rpc.router import Router
@@ -265,6 +265,7 @@ class Node:
             self.replica, self.disk = None, {}
         self.more_disks.pop(replica, None)
         del self.stores[replica]
+        self.host._show_healthy = lambda: None  # type: ignore[method-assign]  # nothing reads locally here
         self.host.remove(replica)
         self.cluster.rewire()
 
@@ -314,7 +315,13 @@ class Cluster:
     """The nodes, the network and etcd. Call `rewire` after changing the state of a node or the cuts."""
 
     def __init__(
-        self, random: Random, count: int, *, gateways: int = 0, name_format: str = "n{}", drives: int = 1
+        self,
+        random: Random,
+        count: int,
+        *,
+        gateways: int = 0,
+        name_format: str = "n{}",
+        drives: int = 1,
     ) -> None:
         """Bootstrap a cluster, and return when its partitions are served."""
         self.random = random

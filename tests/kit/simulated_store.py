@@ -64,6 +64,10 @@ class SimulatedStore:
     def log_ends(self) -> dict[PartitionId, LogEnd]:
         return {p: LogEnd(*log.position, log.membership) for p, log in self.disk.items()}
 
+    def retain_for(self, _replicas: object, *, is_drive_low: bool) -> None:
+        """A follower always catches up at once."""
+        del is_drive_low
+
     def post(self, event: events.Event) -> None:
         self._events.append(event)
 

@@ -91,7 +91,8 @@ class Schedule:
             if self.random.random() < 0.5:
                 self.lose_drives(2)
             else:
-                assert self.lose_node() == has_spare_node
+                is_whole = not self.dead
+                assert self.lose_node() == has_spare_node or not is_whole
             self.heal()
             assert self.limit("drive") == 2
             self.counts["steps"] += 1

@@ -13,9 +13,9 @@ import pytest
 
 from objstore.consensus import ChangeKind
 from tests.kit.log_simulation import faults
+from tests.kit.log_simulation.campaign import Figures, run_schedule, run_schedules
 from tests.kit.log_simulation.faults import Fault
 from tests.kit.log_simulation.replica import SimReplica
-from tests.kit.log_simulation.campaign import Figures, run_schedule, run_schedules
 from tests.tiers import scaled
 
 SCHEDULES = int(os.environ.get("OBJSTORE_SIM_SCHEDULES", scaled(1000, 4000)))

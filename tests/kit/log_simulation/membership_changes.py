@@ -24,7 +24,16 @@ LOOK_MS = 60
 class Operator:
     """Brings the membership to what is wanted."""
 
-    __slots__ = ("_cluster", "_demoted", "_demoted_until", "_is_looking", "_random", "_removes_first", "departing", "wanted")
+    __slots__ = (
+        "_cluster",
+        "_demoted",
+        "_demoted_until",
+        "_is_looking",
+        "_random",
+        "_removes_first",
+        "departing",
+        "wanted",
+    )
 
     def __init__(self, cluster: Cluster, random: Random, wanted: list[ReplicaId]) -> None:
         self._cluster, self._random = cluster, random

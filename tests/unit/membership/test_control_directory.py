@@ -101,7 +101,9 @@ def test_a_node_without_any_drive_keeps_its_mirror(tmp_path, is_etcd_there):
     assert mirror_in(only).cluster == "c"
 
 
-def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(tmp_path, monkeypatch):
+def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
+    tmp_path, monkeypatch
+):
     drives, etcd, member = [drive(tmp_path, name) for name in "abcdefg"], MemoryEtcd(), Member()
 
     def fail(_key):
