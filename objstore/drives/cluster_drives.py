@@ -21,6 +21,7 @@ from objstore.model.names import DriveId, NodeId
 from objstore.replication.drive_service import DriveService
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.rpc.client import RemoteNode
+from objstore.rpc.framed_bulk import FramedBulk
 from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
@@ -177,6 +178,7 @@ class _Node:
     def __init__(self, store: str, peer: RemoteNode, detector: _FailureDetector) -> None:
         self._store = store
         self.peer = peer
+        self._framed = FramedBulk(peer)
         self._detector = detector
         self.published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
@@ -235,4 +237,4 @@ class _Node:
     def _drive(self, entry: PublishedDirectory) -> Drive:
         if entry.cause:
             return OfflineDrive(entry.slot, entry.cause)
-        return RemoteDrive(entry.drive_id, self.peer)
+        return RemoteDrive(entry.drive_id, self.peer, self._framed)

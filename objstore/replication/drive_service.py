@@ -10,6 +10,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.replication.locations import Drives
+from objstore.rpc.framed_bulk import register_framed_bulk
 from objstore.rpc.method import BulkMethod
 from objstore.rpc.router import Router
 from objstore.storage import Buffer, Drive, NewShard
@@ -40,6 +41,7 @@ class DriveService:
 
             router.register_bulk(method, handle)
 
+        register_framed_bulk(router)
         router.register_bulk(calls.WRITE, self._write)
         router.register_bulk(calls.READ, self._read)
         serve(calls.PING, lambda drive, _: drive.ping())

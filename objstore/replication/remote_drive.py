@@ -14,6 +14,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.rpc.client import BulkClient
+from objstore.rpc.framed_bulk import FramedBulk
 from objstore.rpc.method import BulkMethod
 from objstore.rpc.router import is_unknown_method
 from objstore.storage import Buffer, DriveUsage, NewShard, ShardHeader, ShardId, TrashReport
@@ -28,9 +29,13 @@ Response = TypeVar("Response")
 class RemoteDrive:
     """One incarnation of a drive on another node."""
 
-    def __init__(self, drive_id: DriveId, peer: BulkClient) -> None:
+    def __init__(
+        self, drive_id: DriveId, peer: BulkClient, framed: FramedBulk | None = None
+    ) -> None:
+        """With `framed`, which the drives of one node share, small reads and writes avoid the bulk connections."""
         self.drive_id = drive_id
         self._peer = peer
+        self._framed = framed
 
     async def ping(self) -> None:
         await self._call(calls.PING, calls.OfDrive(self.drive_id))
@@ -40,14 +45,15 @@ class RemoteDrive:
 
     async def write(self, shards: Sequence[NewShard]) -> None:
         request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
-        await self._call(calls.WRITE, request, [shard.payload for shard in shards])
+        payload = [shard.payload for shard in shards]
+        await self._call(calls.WRITE, request, payload, size_bytes=sum(map(len, payload)))
 
     async def link(self, links: Sequence[ShardLink]) -> None:
         await self._call(calls.LINK, calls.Links(self.drive_id, tuple(links)))
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         request = calls.OfRange(self.drive_id, shard_id, start, length)
-        _, payload = await self._call(calls.READ, request)
+        _, payload = await self._call(calls.READ, request, size_bytes=length)
         if len(payload) != length:
             raise DriveUnavailable("a range read returned the wrong length", drive=self.drive_id)
         return payload
@@ -88,9 +94,15 @@ class RemoteDrive:
         method: BulkMethod[Request, Response],
         request: Request,
         payload: Sequence[Buffer] = (),
+        *,
+        size_bytes: int | None = None,
     ) -> tuple[Response, memoryview]:
+        """`size_bytes` is the size of the request's or the response's payload, if both bodies are known to be small."""
+        client = self._peer
+        if self._framed is not None and size_bytes is not None:
+            client = self._framed.client(size_bytes)
         try:
-            return await method.call(self._peer, request, payload)
+            return await method.call(client, request, payload)
         except (DriveUnavailable, StorageFull):
             raise
         except (Unavailable, Unsupported) as error:

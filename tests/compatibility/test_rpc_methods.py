@@ -87,6 +87,7 @@ ADDED = {
         [b""],
         [pack({"rebuild": HEAL_PROGRESS, "rebalance": None, "unrecoverable": 1})],
     ),
+    "bulk.framed": (Method, [pack(["m", b"body", b"data"])], [pack(["", b"", b"data"])]),
     "cluster.space": (Method, [b""], [pack(SPACE)]),
     "etcd.reach": (Method, [pack("a:1")], [pack(True)]),
     "etcd.versions": (Method, [b""], [pack({"a:1": "3.5.16"})]),
