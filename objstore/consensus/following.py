@@ -144,6 +144,7 @@ class Follower(ReplicaState):
                 0,
                 message.round,
                 self._commit,
+                message.can_wait,
             )
         )
 

@@ -69,6 +69,7 @@ class Leader(Follower):
         "_transfer_deadline",
         "_transfer_ready",
         "_transfer_target",
+        "first_followers",
     )
 
     def __init__(self, config: LogConfig, state: LogState) -> None:
@@ -88,6 +89,8 @@ class Leader(Follower):
         self._transfer_announced = False
         self._resend_at: Instant | None = None
         self._now = Instant(0)
+        self.first_followers: Sequence[ReplicaId] = ()
+        """Voters that form a quorum with the leader. The driver may set them, and appends to the others then `can_wait`."""
 
     def followers(self) -> Iterable[tuple[ReplicaId, Progress]]:
         return sorted(self._progress.items())
@@ -205,9 +208,23 @@ class Leader(Follower):
     def _fill_appends(self) -> None:
         """Queue an append request for each follower that needs new entries, a heartbeat, or a leadership check for reads."""
         last, current = self._log.last_index, self._round
+        first = self.first_followers if self._can_commit_with_first_followers() else ()
         for peer, progress in self._progress.items():
             if progress.next <= last or progress.round_sent < current or progress.needs_heartbeat:
-                self._fill_append(peer, progress)
+                is_spare = bool(first) and peer not in first and progress.state is REPLICATE
+                self._fill_append(peer, progress, can_wait=is_spare)
+
+    def _can_commit_with_first_followers(self) -> bool:
+        """Return whether they have acknowledged everything that they were sent. A slow one thus delays only one entry."""
+        for peer in self.first_followers:
+            progress = self._progress.get(peer)
+            if (
+                progress is None
+                or progress.state is not REPLICATE
+                or progress.match + 1 < progress.next
+            ):
+                return False
+        return not self._rounds
 
     def _needed_after(self) -> int:
         """Return the highest log index that the leader has applied and that every in-sync follower has stored.
@@ -220,7 +237,7 @@ class Leader(Follower):
                 needed = progress.match
         return needed
 
-    def _fill_append(self, peer: ReplicaId, progress: Progress) -> None:
+    def _fill_append(self, peer: ReplicaId, progress: Progress, *, can_wait: bool) -> None:
         log, window = self._log, self.config.window_entries
         while progress.next <= log.last_index:
             capacity = progress.capacity(window)
@@ -229,11 +246,13 @@ class Leader(Follower):
             if progress.next <= log.compacted_index:
                 self._request_older(peer, progress)
                 break
-            self._send_append(peer, progress, capacity)
+            self._send_append(peer, progress, capacity, can_wait=can_wait)
         if progress.needs_heartbeat or progress.round_sent < self._round:
             self._send_append(peer, progress, 0)
 
-    def _send_append(self, peer: ReplicaId, progress: Progress, entries_max: int) -> None:
+    def _send_append(
+        self, peer: ReplicaId, progress: Progress, entries_max: int, *, can_wait: bool = False
+    ) -> None:
         """Send a follower an append request with up to `entries_max` entries. A request without entries is a heartbeat."""
         log, config = self._log, self.config
         previous = progress.next - 1
@@ -257,6 +276,7 @@ class Leader(Follower):
                 self._commit,
                 self._round,
                 entries,
+                can_wait,
             )
         )
         progress.round_sent = self._round
@@ -367,11 +387,12 @@ class Leader(Follower):
             if progress.state is IMAGE and now >= progress.image_deadline:
                 progress.end_image()
             behind = progress.match < self._log.last_index
-            if behind and progress.heard_at <= armed_at:  # a responding follower is only slow
+            is_silent = progress.heard_at <= armed_at
+            if behind and is_silent:  # a responding follower is only slow
                 progress.timed_out()
-            progress.needs_heartbeat = (
-                behind or progress.commit_known < self._commit or progress.round_acked < self._round
-            )
+            # While writes continue, the next append carries the commit index.
+            lacks_commit = is_silent and progress.commit_known < self._commit
+            progress.needs_heartbeat = behind or lacks_commit or progress.round_acked < self._round
         self._resend_at = None
         self._expire_transfer(now)
         self._wake(now)

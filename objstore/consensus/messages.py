@@ -129,6 +129,8 @@ class AppendRequest(Addressed, frozen=True):
     commit: int
     round: int
     entries: tuple[Entry, ...] = ()
+    can_wait: bool = False
+    """A hint that other followers will form the quorum, so the transport may delay this message. Release 0.3.0 ignores it."""
 
 
 class AppendReply(Addressed, frozen=True):
@@ -143,6 +145,8 @@ class AppendReply(Addressed, frozen=True):
     hint_epoch: int
     round: int
     commit: int
+    can_wait: bool = False
+    """The hint of the request."""
 
 
 class InstallImage(Addressed, frozen=True, tag="InstallSnapshot"):

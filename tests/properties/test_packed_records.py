@@ -58,7 +58,7 @@ class File:
         with self.connection:
             results = [repr(applier.apply(command)) for command in commands]
             applier.finish_entry(applier.state.applied + 1, commands[-1].at)
-            applier.state.flush()
+            applier.flush()
         return results
 
     def get(self, query):

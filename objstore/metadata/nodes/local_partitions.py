@@ -117,6 +117,7 @@ class LocalPartitions:
     ) -> Any:
         """Confirm with a quorum that this node still leads these partitions, then call the `Catalog` method `name` on them."""
         await self._host.check_leadership(partitions)
+        self._note_read()
         if name == "find":
             return await self.catalog.find(**arguments)
         return await self._read_partitions(name, partitions, arguments)
@@ -146,7 +147,12 @@ class LocalPartitions:
                     votes.unproven[partition] = host.voters_of(partition)
         if others := [partition for partition in partitions if partition not in votes.unproven]:
             await host.check_leadership(others)
+        self._note_read()
         return await self._read_partitions(name, partitions, arguments), votes
+
+    def _note_read(self) -> None:
+        for store in self._host.stores:
+            store.note_read()
 
     async def _read_partitions(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]

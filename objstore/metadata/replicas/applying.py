@@ -7,6 +7,7 @@ continue.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TypeAlias
 
 import apsw
@@ -15,7 +16,6 @@ from objstore.consensus import Entry, EntryKind
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.replicas.partition import (
     PartitionReplica,
-    commands_in,
     is_cluster_entry,
     read_entry,
 )
@@ -24,6 +24,7 @@ from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, check
+from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
 
@@ -81,10 +82,11 @@ class EntryApplier:
                 is_replicated=True,
                 permit=self._permit,
             )
-            applier.read_ahead(commands_in(entries))
+            decoded = {e.index: read_entry(e) for e in entries if e.kind is EntryKind.COMMAND}
+            applier.read_ahead([command for batch, _ in decoded.values() for command in batch])
             for entry in entries:
                 if entry.kind is EntryKind.COMMAND:
-                    self._apply_commands(replica, applier, entry)
+                    self._apply_commands(replica, applier, entry, *decoded[entry.index])
                 elif entry.kind is EntryKind.MEMBERSHIP:
                     check(isinstance(entry.payload, bytes), "a membership is not encoded")
                     self._log.set_membership(replica.partition, bytes(entry.payload))  # type: ignore[call-overload]  # checked
@@ -92,13 +94,19 @@ class EntryApplier:
                 if replica.log.config.is_hash_point(entry.index):
                     self.hashes.append((replica, entry.index, applier.state.state_hash))
             applier.state.epoch = max(applier.state.epoch, entries[-1].epoch)
-            applier.state.flush()
+            applier.flush()
         except Corrupt as error:
             raise DamagedError(replica.partition, error) from error
 
-    def _apply_commands(self, replica: PartitionReplica, applier: Applier, entry: Entry) -> None:
+    def _apply_commands(
+        self,
+        replica: PartitionReplica,
+        applier: Applier,
+        entry: Entry,
+        commands: Sequence[Command],
+        at: Instant,
+    ) -> None:
         pending = replica.pending.get(entry.index)
-        commands, at = read_entry(entry)
         applier.is_cluster_entry = is_cluster_entry(entry)
         results = [
             self._apply_command(applier, command, (replica.partition, entry.index, position))

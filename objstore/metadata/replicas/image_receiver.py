@@ -54,6 +54,12 @@ class StagingStore(Protocol):
         """Queue an event for the replica store's writer thread. Safe to call from any thread."""
         ...
 
+    def hold(self, event: Event) -> None:
+        """Like `post`, but do not wake the writer thread. It gets the event in its next round, or after `release`."""
+        ...
+
+    def release(self) -> None: ...
+
 
 class LocalReceiver:
     """An `ImageReceiver` that writes to a replica store in this process."""

@@ -29,6 +29,7 @@ from objstore.consensus import (
     encode_membership,
 )
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.row_buffer import run_rows
 from objstore.model.names import PartitionId
 
 __all__ = ["LogEnd", "ReplicaLog", "is_one_statement", "log_ends"]
@@ -54,7 +55,6 @@ _SET_HARD: Final = "UPDATE replicas SET epoch=?, leader=?, committed=? WHERE par
 _SET_MEMBERSHIP: Final = "UPDATE replicas SET membership=? WHERE partition=?"
 _SET_COMPACTED: Final = "UPDATE replicas SET compacted_index=?, compacted_epoch=? WHERE partition=?"
 _EPOCH_AT: Final = "SELECT epoch FROM replica_log WHERE partition=? AND entry=?"
-_ADD: Final = "INSERT INTO replica_log VALUES (?,?,?,?,?)"
 _TRUNCATE: Final = "DELETE FROM replica_log WHERE partition=? AND entry>=?"
 _COMPACT: Final = "DELETE FROM replica_log WHERE partition=? AND entry<=?"
 _NEWEST: Final = (
@@ -101,12 +101,13 @@ def log_ends(
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:
-    """Return whether the only thing to persist for these partition logs is a single new entry, as is usual on a follower.
+    """Return whether the only thing to persist for these partition logs is a few new entries, as is usual.
 
     One SQL statement is then enough, without an explicit transaction.
     """
     writing = [ready for ready in readies if ready.must_persist]
-    return len(writing) == 1 and writing[0].may_send_appends_early and len(writing[0].entries) == 1
+    entries_count = sum(len(ready.entries) for ready in writing)
+    return entries_count <= sql.ROWS_FEW and all(ready.may_send_appends_early for ready in writing)
 
 
 class ReplicaLog:
@@ -114,7 +115,6 @@ class ReplicaLog:
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._execute = connection.execute
-        self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
         """For each partition, the latest vote (epoch, leader) that the replica in this catalog file has cast.
 
@@ -188,10 +188,20 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Write a partition log's pending changes: replica image metadata, truncation, new entries and the replica's vote.
+        self.persist_all([(partition, ready)])
 
-        If `ready` has a replica image, the caller must install that image's rows first.
+    def persist_all(self, readies: Iterable[tuple[PartitionId, Ready]]) -> None:
+        """Write the pending changes of different partitions' logs: replica image metadata, truncation, votes and new entries.
+
+        If a `Ready` has a replica image, the caller must install that image's rows first.
         """
+        rows: list[tuple[Any, ...]] = []
+        for partition, ready in readies:
+            self._persist_state(partition, ready)
+            rows += [(partition, e.index, e.epoch, int(e.kind), e.payload) for e in ready.entries]
+        run_rows(self._execute, sql.ADD_LOG_ROWS, (), rows)
+
+    def _persist_state(self, partition: PartitionId, ready: Ready) -> None:
         image = ready.image
         if image is not None:
             payload = encode_membership(image.membership)
@@ -203,11 +213,6 @@ class ReplicaLog:
             self._execute(_TRUNCATE, (partition, 0))
         elif ready.truncate_from:
             self._execute(_TRUNCATE, (partition, ready.truncate_from))
-        if ready.entries:
-            self._many(
-                _ADD,
-                [(partition, e.index, e.epoch, int(e.kind), e.payload) for e in ready.entries],
-            )
         if ready.hard_state is not None:
             self._set_hard_state(partition, ready.hard_state)
 

@@ -23,7 +23,7 @@ Three optimizations go beyond the contract and are safe:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 from zlib import crc32
 
@@ -95,8 +95,11 @@ BEHIND_PARTITIONS: Final = 64
 """The maximum number of partitions in one catalog file that may have a backlog of committed but unapplied log entries.
 
 Followers normally delay applying entries, so that they can batch them. Above this limit, or if the backlogs total more than
-`BEHIND_BYTES_MAX`, all backlogs are applied at once. Both limits bound memory use and failover time.
+`BEHIND_BYTES_MAX`, the oldest backlogs are applied. Both limits bound memory use and failover time.
 """
+READERS_MS: Final = 2_000
+CATCH_UP_BYTES: Final = 256 * 1024
+"""The size up to which the backlogs of several partitions share a transaction."""
 
 
 class ReplicaMachine:
@@ -140,6 +143,8 @@ class ReplicaMachine:
 
         It differs per drive, so that the followers of a partition do not all pause to apply entries at the same time.
         """
+        self.read_at = Instant(0)
+        self.first_followers: Callable[..., Sequence[ReplicaId]] = lambda _partition, _voters: ()
         self.clock: Clock | None = None
         """The clock with which a leader timestamps log entries. Only a cluster sets it, because its nodes' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
@@ -208,6 +213,10 @@ class ReplicaMachine:
         """Whether a replica has committed log entries left to apply, or a leader has yet to send its new commit index."""
         return bool(self._lagging or self._unannounced)
 
+    def has_readers(self, now: Instant) -> bool:
+        """Return whether idle work helps reads: a leader has served one lately, or a settled follower has a backlog."""
+        return now < self.read_at + READERS_MS or any(map(self.settled.get, self._lagging))
+
     # --- one round
 
     def work(self, now: Instant) -> bool:
@@ -229,15 +238,22 @@ class ReplicaMachine:
     def catch_up(self, partition: PartitionId | None = None) -> None:
         """Make the next transaction apply a partition's committed but unapplied log entries.
 
-        If `partition` is None, choose any one partition that has such entries.
+        If `partition` is None, choose the oldest backlogs.
         """
         if partition is None:
-            partition = next(iter(self._lagging), None)
-        if partition in self._lagging:
+            self._catch_up(self._lagging.values())
+        elif partition in self._lagging:
             self._applying[partition] = self._lagging[partition]
 
+    def _catch_up(self, replicas: Iterable[PartitionReplica]) -> None:
+        left_bytes = CATCH_UP_BYTES
+        for replica in replicas:
+            self._applying[replica.partition] = replica
+            if (left_bytes := left_bytes - replica.behind_bytes) <= 0:
+                return
+
     def use_idle_time(self, now: Instant) -> None:
-        """Do deferred work: leaders send their commit index, and one replica is scheduled to apply its committed entries.
+        """Do deferred work: leaders send their commit index, and the oldest backlogs are scheduled to be applied.
 
         Followers thus learn that their whole log is committed and apply it, which they need in order to serve local reads.
         """
@@ -280,6 +296,9 @@ class ReplicaMachine:
                 cause = DriveUnavailable("this replica is out of service", partition=partition)
                 self._reject(batch, cause)
                 continue
+            if replica.ranked_for is not (membership := replica.log.membership):
+                replica.ranked_for = membership
+                replica.log.first_followers = self.first_followers(partition, membership.voters)
             commands: Any = tuple(item.command for item in batch)
             index = replica.log.propose([encode_commands(commands, stamp)], now)
             if isinstance(index, int):
@@ -315,8 +334,7 @@ class ReplicaMachine:
         A follower waits until its backlog is large. A leader applies at once, as does a replica that must send a replica image.
         """
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
-            self._applying.update(self._lagging)
-            return
+            self.catch_up()
         for replica, ready in self._readies:
             if replica.behind and (
                 replica.log.role is not Role.FOLLOWER
@@ -361,7 +379,7 @@ class ReplicaMachine:
             if ready.image is not None:
                 self.installer.install(replica.partition, ready.image)
                 replica.applier = None
-            self._log.persist(replica.partition, ready)
+        self._log.persist_all((replica.partition, ready) for replica, ready in self._readies)
         for replica in self._applying.values():
             self._applier.apply(replica)
             if replica.is_compaction_due:

@@ -6,7 +6,6 @@ larger steps.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -14,7 +13,6 @@ import msgspec
 
 from objstore.consensus import (
     Entry,
-    EntryKind,
     Epoch,
     LogConfig,
     Membership,
@@ -32,7 +30,6 @@ from objstore.model.versioned import RecordCodec
 __all__ = [
     "PartitionReplica",
     "Pending",
-    "commands_in",
     "encode_commands",
     "is_cluster_entry",
     "log_config",
@@ -131,12 +128,6 @@ def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
     return commands, max(command.at for command in commands)
 
 
-def commands_in(entries: Sequence[Entry]) -> list[Command]:
-    """Return all catalog commands in the given log entries, in log order."""
-    commands = [entry for entry in entries if entry.kind is EntryKind.COMMAND]
-    return [command for entry in commands for command in read_entry(entry)[0]]
-
-
 class Pending(NamedTuple):
     """A log entry that was proposed but is not applied yet. `tickets` identifies the waiting caller of each of its commands."""
 
@@ -152,6 +143,8 @@ class PartitionReplica:
     log: PartitionLog
     membership: Membership
     """The partition's voters and learners as last reported to the `ReplicaHost`. It is kept to detect membership changes."""
+    ranked_for: Membership | None = None
+    """The membership for which `PartitionLog.first_followers` was chosen."""
     applier: Applier | None = None
     pending: dict[int, Pending] = field(default_factory=dict)
     opening: tuple[Epoch, int] | None = None

@@ -17,7 +17,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import takewhile
 from math import inf
 from pathlib import Path
@@ -74,10 +76,12 @@ QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
 """The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
-"""How long the writer thread must be idle before it does deferred work.
+"""How long the writer thread must be idle before it does deferred work, if reads are waiting for that (`has_readers`).
 
 Leaders then send their commit index, and followers apply the committed log entries that they have collected.
 """
+UNREAD_IDLE_S: Final = 0.2
+"""The same without reads. Deferred work after every write would double the messages and transactions of a moderate load."""
 FULL_RETRY_S: Final = 0.5
 FULL_WAIT_S: Final = 5.0
 """After a drive has been full for this long, no caller waits for the writer thread."""
@@ -125,8 +129,9 @@ class ReplicaStore:
         )
         self.identity = identity_of(path)
         """The device and inode numbers of the catalog's files when they were opened, to detect their deletion or replacement."""
-        free_pages = FreePages(self._connection, path)
-        self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
+        self._wal = WalLimiter(
+            self._connection, self.stats, self._ballast, FreePages(self._connection, path)
+        )
         self._machine = ReplicaMachine(self._connection, replica, self, permit)
         self.promises = self._machine.promises
         """For each partition, the latest vote (epoch, leader) that this store's replica has cast. Any thread may read this."""
@@ -138,6 +143,7 @@ class ReplicaStore:
             self, transport, RowChanges(self._connection), self._machine.history.image_indexes
         )
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
+        self._held: deque[Event] = deque()
         self._deferred: list[Event] = []
         """The events that were set aside while the drive was full. The writer thread processes them before the queued events."""
         self._batch_lock = threading.Lock()
@@ -181,6 +187,10 @@ class ReplicaStore:
         if is_over:
             self.post(InspectLogs(lambda _logs: None))
 
+    def note_read(self) -> None:
+        """Record that a leader in this store has served a read, which a settled replica could have served more cheaply."""
+        self._machine.read_at = _now()
+
     def staged_digest(self, partition: PartitionId) -> bytes:
         return self._machine.installer.digest(partition)
 
@@ -217,6 +227,7 @@ class ReplicaStore:
     def start(self) -> None:
         """Start the writer thread. It delivers command results to the event loop that calls this method."""
         self._loop = asyncio.get_running_loop()
+        self._machine.first_followers = partial(self._transport.first_followers, self.replica)
         self._transport.join(self.replica, self)
         self._thread.start()
 
@@ -224,6 +235,7 @@ class ReplicaStore:
         """Process queued events, truncate the WAL and close the catalog file. Waits up to 5 seconds for the writer thread."""
         self._is_closing = True
         self._transport.leave(self.replica)
+        self.release()
         self._queue_batch()
         self._queue.put(None)
         if self._thread.is_alive():
@@ -341,7 +353,19 @@ class ReplicaStore:
             raise StorageFull("the drive of a catalog replica is full", drive=self.replica)
 
     def post(self, event: Event) -> None:
+        self.release()
         self._queue.put(event)
+
+    def hold(self, event: Event) -> None:
+        self._held.append(event)
+
+    def release(self) -> None:
+        """Queue the held events. Each is removed only afterwards, so that `post` on another thread cannot overtake it."""
+        if self._held:
+            with self._batch_lock:
+                while self._held:
+                    self._queue.put(self._held[0])
+                    self._held.popleft()
 
     def fail_waiting(self, *, since: float = inf) -> None:
         """Fail the pending commands that were submitted at or before the time `since`, by default all of them.
@@ -535,6 +559,7 @@ class ReplicaStore:
         events = self._deferred or self._wait()
         self._deferred = []
         if events is not None:
+            self.release()
             with self._batch_lock:
                 self._drain_into(events)
         return events
@@ -561,7 +586,8 @@ class ReplicaStore:
 
         Return an empty list if a timer is due, or None on shutdown.
         """
-        machine, idle_wait_s = self._machine, IDLE_S
+        machine = self._machine
+        idle_wait_s = IDLE_S if machine.has_readers(_now()) else UNREAD_IDLE_S
         while True:
             deadline = machine.next_deadline()
             timeout = None if deadline is None else max(0.0, (deadline - _now()) / 1000)
@@ -589,7 +615,7 @@ class ReplicaStore:
 
     @property
     def _is_cleanup_due(self) -> bool:
-        return self._machine.has_cleanup(_now()) and monotonic() >= self._cleanup_at
+        return monotonic() >= self._cleanup_at and self._machine.has_cleanup(_now())
 
     def _clean_up(self) -> None:
         try:

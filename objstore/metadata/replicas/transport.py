@@ -46,6 +46,15 @@ class LocalTransport:
         store = self.store(replica)
         return None if store is None else LocalReceiver(store)
 
+    def first_followers(
+        self,
+        leader: ReplicaId,  # noqa: ARG002 - used among nodes
+        partition: PartitionId,  # noqa: ARG002 - used among nodes
+        voters: Sequence[ReplicaId],  # noqa: ARG002 - used among nodes
+    ) -> Sequence[ReplicaId]:
+        """Return the voters with which a leader reaches a quorum most cheaply, or none if all cost the same."""
+        return ()
+
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
         """Queue consensus messages at the target replica store. They are dropped if that store is missing or overloaded."""
         store = self._stores.get(target)

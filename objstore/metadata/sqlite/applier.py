@@ -101,12 +101,17 @@ class Applier:
     def finish_entry(self, index: int, at: Instant) -> None:
         """Store the command results of log entry `index`, and update the applied index and the hash that replicas compare.
 
-        The caller must still call `self.state.flush` before COMMIT.
+        The caller must still call `flush` before COMMIT.
         """
         state = self.state
         state.applied = index
         record = self._results.write(index, at)
         state.state_hash = xxhash.xxh3_64_digest(state.state_hash + record)
+
+    def flush(self) -> None:
+        """Write everything that is buffered. This is the last step before COMMIT."""
+        self._results.flush()
+        self.state.flush()
 
 
 def _result_of(outcome: Outcome) -> Answer:

@@ -15,6 +15,7 @@ from typing import Any, Final
 import apsw
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.row_buffer import run_rows
 from objstore.metadata.state_machine.records import RESULTS_CODEC, Outcome
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
@@ -38,6 +39,8 @@ class OpResults:
         self._entry_of: dict[bytes, int] = {}
         self._entries: deque[tuple[int, Instant, tuple[bytes, ...]]] = deque()
         self._staged: dict[bytes, Outcome] = {}
+        self._rows: list[tuple[PartitionId, int, Instant, bytes]] = []
+        self._expired_index = 0
         rows: list[Any] = self._execute(sql.SELECT_RESULTS, (partition,)).fetchall()
         for index, at, record in rows:
             ids = tuple(op_id for op_id, _ in RESULTS_CODEC.decode(record))
@@ -51,6 +54,7 @@ class OpResults:
         index = self._entry_of.get(op_id)
         if index is None:
             return None
+        self.flush()
         record = self._execute(sql.SELECT_RESULT, (self._partition, index)).get
         return dict(RESULTS_CODEC.decode(record))[op_id]
 
@@ -58,13 +62,21 @@ class OpResults:
         self._staged[op_id] = outcome
 
     def write(self, index: int, at: Instant) -> bytes:
-        """Store the command results of one log entry as a row, prune expired results, and return the encoded row."""
+        """Buffer the command results of one log entry as a row, prune expired results, and return the encoded row."""
         record = RESULTS_CODEC.encode(tuple(self._staged.items()))
-        self._execute(sql.ADD_RESULTS, (self._partition, index, at, record))
+        self._rows.append((self._partition, index, at, record))
         self._index(index, at, tuple(self._staged))
         self._staged.clear()
         self._prune(at)
         return record
+
+    def flush(self) -> None:
+        """Write the buffered rows and delete the expired ones. Call this before COMMIT."""
+        rows, self._rows = self._rows, []
+        run_rows(self._execute, sql.ADD_RESULT_ROWS, (), rows)
+        if self._expired_index:
+            self._execute(sql.REMOVE_RESULTS, (self._partition, self._expired_index))
+            self._expired_index = 0
 
     def _index(self, index: int, at: Instant, ids: tuple[bytes, ...]) -> None:
         self._entries.append((index, at, ids))
@@ -72,7 +84,6 @@ class OpResults:
 
     def _prune(self, now: Instant) -> None:
         entries, entry_of = self._entries, self._entry_of
-        oldest = 0
         while len(entries) > 1:
             index, at, ids = entries[0]
             left_count = len(entry_of) - len(ids)
@@ -84,6 +95,4 @@ class OpResults:
             entries.popleft()
             for op_id in ids:
                 del entry_of[op_id]
-            oldest = index
-        if oldest:
-            self._execute(sql.REMOVE_RESULTS, (self._partition, oldest))
+            self._expired_index = index

@@ -12,7 +12,7 @@ Guarantees
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 import apsw
@@ -22,7 +22,7 @@ from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.packed_records import RecordPacker
 from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 
-__all__ = ["RowBuffer"]
+__all__ = ["RowBuffer", "run_rows"]
 
 _RowKey = tuple[int, bytes]
 """The primary key of a row in the table `objects`: the row ID of the bucket partition, and the object key."""
@@ -102,7 +102,9 @@ class RowBuffer:
         self._changes.append((bucket, *row))
 
     def write_changes(self) -> None:
-        self._run(sql.ADD_CHANGE_ROWS, (), self._packer.pack("changes", self._changes))
+        run_rows(
+            self._execute, sql.ADD_CHANGE_ROWS, (), self._packer.pack("changes", self._changes)
+        )
         self._changes.clear()
 
     # --- flushing
@@ -110,11 +112,11 @@ class RowBuffer:
     def write(self) -> None:
         """Write all buffered changes to the database and empty the buffer. Raises `apsw.Error`."""
         if self._removed:
-            self._run(sql.REMOVE_INLINE_ROWS, (), [(each,) for each in self._removed])
+            run_rows(self._execute, sql.REMOVE_INLINE_ROWS, (), [(each,) for each in self._removed])
         if self._added:
             digest = xxhash.xxh3_64_digest
             rows = [(each, digest(data), data) for each, data in self._added.items()]
-            self._run(sql.ADD_INLINE_ROWS, (), rows)
+            run_rows(self._execute, sql.ADD_INLINE_ROWS, (), rows)
         if self._changed:
             self._write_current(self._changed)
         if self._changes:
@@ -130,17 +132,22 @@ class RowBuffer:
             else:
                 rows.append((bucket, *row))
         for bucket, keys in removed.items():
-            self._run(sql.REMOVE_CURRENT_ROWS, (bucket,), keys)
-        self._run(sql.PUT_CURRENT_ROWS, (), self._packer.pack("objects", rows))
+            run_rows(self._execute, sql.REMOVE_CURRENT_ROWS, (bucket,), keys)
+        run_rows(self._execute, sql.PUT_CURRENT_ROWS, (), self._packer.pack("objects", rows))
 
-    def _run(
-        self, texts: Mapping[int, str], first: tuple[int, ...], rows: Sequence[tuple[Any, ...]]
-    ) -> None:
-        for chunk in _chunks(rows):
-            values = [*first]
-            for row in chunk:
-                values += row
-            self._execute(texts[len(chunk)], values)
+
+def run_rows(
+    execute: Callable[[str, list[Any]], object],
+    texts: Mapping[int, str],
+    first: tuple[int, ...],
+    rows: Sequence[tuple[Any, ...]],
+) -> None:
+    """Run the fewest multi-row statements that cover `rows`. `first` has the values that precede the rows in each."""
+    for chunk in _chunks(rows):
+        values = [*first]
+        for row in chunk:
+            values += row
+        execute(texts[len(chunk)], values)
 
 
 def _with_text(row: VersionRow) -> VersionRow:

@@ -251,7 +251,12 @@ REMOVE_REPAIR_OF_PARTS: Final = (
 
 # --- results
 
-ADD_RESULTS: Final = "INSERT INTO results VALUES (?,?,?,?)"
+ADD_LOG_ROWS: Final = {
+    rows: f"INSERT INTO replica_log VALUES {_marks(rows, '(?,?,?,?,?)')}" for rows in BATCH_SIZES
+}
+ADD_RESULT_ROWS: Final = {
+    rows: f"INSERT INTO results VALUES {_marks(rows, '(?,?,?,?)')}" for rows in BATCH_SIZES
+}
 REMOVE_RESULTS: Final = 'DELETE FROM results WHERE partition=? AND "index"<=?'
 SELECT_RESULT: Final = 'SELECT record FROM results WHERE partition=? AND "index"=?'
 SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition=? ORDER BY "index"'

@@ -102,7 +102,7 @@ class Transactor:
                 for applier, commands in unwritten:
                     at = max([command.at for command in commands])
                     applier.finish_entry(applier.state.applied + 1, at)
-                    applier.state.flush()
+                    applier.flush()
         except Exception as error:
             if _is_file_error(error):
                 self._appliers.clear()

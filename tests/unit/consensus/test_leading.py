@@ -260,6 +260,36 @@ def test_idle_leader_sends_the_commit_index_once_and_stops_its_timer():
     assert not log.has_ready
 
 
+def test_timer_sends_no_commit_index_while_writes_continue():
+    log = leader()
+    log.propose([b"x"], NOW)
+    run(log)
+    for voter in (B, C):
+        log.receive(AppendReply(voter, A, Epoch(9), True, 2, 0, 0, 1), Instant(NOW + 1))
+    run(log)
+    log.handle_timer(log.next_deadline())
+    assert run(log).messages == []
+    log.handle_timer(log.next_deadline())
+    assert [(message.target, message.commit) for message in run(log).messages] == [(B, 2), (C, 2)]
+
+
+def test_appends_beyond_the_quorum_can_wait_unless_a_first_follower_is_behind():
+    log = leader(voters=(A, B, C, D, E))
+    log.first_followers = (B, C)
+
+    def waiting_targets():
+        log.propose([b"x"], NOW)
+        return [message.target for message in run(log).messages if message.can_wait]
+
+    assert waiting_targets() == [D, E]
+    acknowledge(log, B, 2)
+    assert waiting_targets() == []
+    acknowledge(log, B, 3)
+    acknowledge(log, C, 3)
+    assert log.commit_index == 3
+    assert waiting_targets() == [D, E]
+
+
 def test_leader_that_learns_of_a_higher_epoch_steps_down_and_fails_pending_reads():
     """Pending operations have an unknown outcome, which their callers must learn (rule 1, trap T7)."""
     log = leader()

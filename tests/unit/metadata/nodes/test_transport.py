@@ -24,10 +24,18 @@ class Store:
 
     def __init__(self):
         self.events = asyncio.Queue()
+        self.held = []
         self._loop = asyncio.get_running_loop()
 
     def post(self, event):
         self._loop.call_soon_threadsafe(self.events.put_nowait, event)
+
+    def hold(self, event):
+        self.held.append(event)
+
+    def release(self):
+        while self.held:
+            self.post(self.held.pop(0))
 
 
 def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
@@ -38,7 +46,7 @@ def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
         remote.join("b", store)
         node = RouterClient(router_with(remote.register))
         local, kit = NodeTransport(lambda _: node), CommandKit(b"1" * 16)
-        for size in (10, 200_000):
+        for size in (10, 600_000):
             command = kit.put(b"key", bytes(size))
             entry = Entry(2, 7, encode_commands((command,)))
             message = AppendRequest("a", "b", 2, 6, 2, 5, 1, (entry,))
@@ -48,6 +56,47 @@ def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
             assert read_entry(received.entries[0])[0] == (command,)
         assert node.transports == ["framed", "bulk"]
         assert remote.leader_commits == {"a": {3: 5}}
+
+    asyncio.run(scenario())
+
+
+def test_message_that_can_wait_travels_with_the_next_one_or_after_a_delay():
+    async def scenario():
+        remote, stores = NodeTransport(lambda _: None), {"b": Store(), "c": Store()}
+        for replica, store in stores.items():
+            remote.join(replica, store)
+        node = RouterClient(router_with(remote.register))
+        local = NodeTransport(lambda _: node)
+
+        def send(target, *, can_wait):
+            local.send(target, [(3, AppendRequest("a", target, 2, 6, 2, 5, 1, (), can_wait))])
+
+        send("b", can_wait=True)
+        await asyncio.sleep(0)
+        assert node.transports == []
+        send("c", can_wait=False)
+        await asyncio.sleep(0)
+        assert node.transports == ["framed"]
+        assert [len(store.held) for store in stores.values()] == [1, 0]
+        await stores["b"].events.get()
+        send("b", can_wait=True)
+        await stores["b"].events.get()
+        assert node.transports == ["framed", "framed"]
+
+    asyncio.run(scenario())
+
+
+def test_first_followers_are_on_as_few_other_nodes_as_possible():
+    async def scenario():
+        transport = NodeTransport(lambda replica: None if replica[0] == "a" else replica[0])
+
+        def choices(*voters):
+            chosen = (transport.first_followers("a1", number, voters) for number in range(32))
+            return {" ".join(sorted(followers)) for followers in chosen}
+
+        assert choices("a1", "b1", "c1", "c2", "d1") == {"c1 c2"}
+        assert choices("a1", "a2", "b1", "c1", "d1") == {"a2 b1", "a2 c1", "a2 d1"}
+        assert choices("a1", "b1", "c1") == {"b1", "c1"}
 
     asyncio.run(scenario())
 

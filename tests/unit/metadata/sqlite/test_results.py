@@ -32,6 +32,7 @@ def write(table, index, numbers, at):
     for number in numbers:
         table.stage(op(number), Deleted(found=True, is_delete_marker=False, version_id=str(number)))
     table.write(index, Instant(at))
+    table.flush()
 
 
 def test_stored_command_results_survive_a_restart(connection):
@@ -40,6 +41,8 @@ def test_stored_command_results_survive_a_restart(connection):
     table.stage(op(1), Done())
     table.stage(op(2), Refused("NoSuchKey", "", {"key": "k"}))
     table.write(7, Instant(0))
+    assert table.find(op(1)) == Done()  # still buffered
+    table.flush()
     for opened in (table, OpResults(connection, PARTITION)):
         assert opened.find(op(1)) == Done()
         assert opened.find(op(2)) == Refused("NoSuchKey", "", {"key": "k"})
