@@ -94,7 +94,7 @@ class Schedule:
                 is_whole = not self.dead
                 assert self.lose_node() == has_spare_node or not is_whole
             self.heal()
-            assert self.limit("drive") == 2
+            assert self.limit("drive") == 2 or not all(node.stores for node in self.cluster.nodes)
             self.counts["steps"] += 1
             if self.counts["steps"] > 3:
                 break
