@@ -1,7 +1,7 @@
 """The placement of a node's etcd mirror and etcd member on its drives.
 
-The mirror is read from one drive, and copied to up to four others. If that drive fails, a copy takes over. Without any drive the
-mirror continues in a temporary folder, so that the node still serves the data of other nodes.
+The mirror is read from one drive, and copied to up to four others. If that drive fails or hangs, a copy takes over. Without any
+drive the mirror continues in a temporary folder, so that the node still serves the data of other nodes.
 
 The member has its data on one drive. If that drive fails, the member starts without data on another one, and joins etcd again.
 It returns to the old data if that comes back first, because etcd may need it for a quorum.
@@ -261,7 +261,10 @@ class ControlDirectory:
             must_move = True
         if must_move:
             await self._move_mirror(next(iter(usable), None))
-        copies = [directory for directory in usable if directory != self._mirror_at]
+        elif self._mirror_at is not None and (successor := self.control.files.successor()):
+            self._resting[self._mirror_at] = now_s + REST_S
+            await self._move_mirror(successor.parents[1])
+        copies = [d for d in usable if d != self._mirror_at and d not in self._resting]
         wanted = {d / FOLDER / CONTROL_FILE_NAME: d for d in copies[: MIRROR_COPIES - 1]}
         for path in self.control.files.keep_copies(wanted):
             try:

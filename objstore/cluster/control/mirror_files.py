@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import closing, suppress
+from math import inf
 from pathlib import Path
+from time import monotonic
 from typing import Final, TypeVar
 
 import apsw
@@ -25,6 +27,7 @@ __all__ = ["MirrorFiles"]
 T = TypeVar("T")
 
 _FLUSH_S: Final = 3.0
+"""A drive that takes longer for a write counts as hanging."""
 
 
 class MirrorFiles:
@@ -35,6 +38,7 @@ class MirrorFiles:
         self._replica = ControlReplica(str(path.parent), path)
         self.reader = ControlReader(path)
         self._copies: dict[Path, ControlReplica] = {}
+        self._writing_since_s = inf
         self._reads_copy = False
 
     def close(self) -> None:
@@ -50,6 +54,11 @@ class MirrorFiles:
     @property
     def is_full(self) -> bool:
         return self._replica.is_full
+
+    def successor(self) -> Path | None:
+        """Return a complete copy if the first file's drive hangs."""
+        idle = (path for path, replica in self._copies.items() if replica.is_idle)
+        return next(idle, None) if monotonic() > self._writing_since_s + _FLUSH_S else None
 
     def failed(self) -> list[Path]:
         files = {self._path: self._replica, **self._copies}
@@ -82,11 +91,14 @@ class MirrorFiles:
     async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
         if self._reads_copy:
             raise DriveUnavailable("the mirror's drive has failed")
+        self._writing_since_s = monotonic()
         try:
             await write(self._replica)
         except asyncio.CancelledError:
             self._copy(write)  # The write to the first file goes on too.
             raise
+        finally:
+            self._writing_since_s = inf
         self._copy(write)
 
     def _copy(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:

@@ -15,6 +15,7 @@ from objstore.cluster.control.writer import open_control_writer
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key
+from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.config.root_keys import RootKeys
 from objstore.encryption.key_ring import PREFIX as MASTER_KEYS
 from objstore.iam.records import PREFIX as IAM
@@ -39,7 +40,7 @@ _SAVED_PREFIXES: Final = (
     "console/ended/",
     "console/growth/",
 )
-"""Besides buckets and the feature level. All other items describe the cluster's nodes, drives and jobs."""
+"""Besides buckets, the feature level and the drive tolerance. All other items describe the cluster's nodes, drives and jobs."""
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 
 
@@ -63,7 +64,7 @@ class ControlExport(NamedTuple):
         """Return the items that do not depend on the cluster's layout, with these buckets only."""
         items = self._below(*_SAVED_PREFIXES)
         kept = [bucket for bucket in self.buckets() if bucket.bucket_id in buckets]
-        keys = {LEVEL_KEY, *(BUCKETS + bucket.name for bucket in kept)}
+        keys = {LEVEL_KEY, DRIVE_TOLERANCE_KEY, *(BUCKETS + bucket.name for bucket in kept)}
         prefixes = {configuration_prefix(bucket) for bucket in kept}
         for key, value in self.content.items():
             if key in keys or "/".join(key.split("/")[:2]) + "/" in prefixes:

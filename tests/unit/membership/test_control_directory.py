@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
+import threading
 from contextlib import asynccontextmanager
 
 import apsw
 import pytest
 
+from objstore.cluster.control import mirror_files
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.drives.control_mirror import mirror_in
@@ -123,6 +125,23 @@ def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
 
     asyncio.run(scenario())
     assert [bool(mirror_in(each).cluster) for each in drives[1:]] == [True] * 5 + [False]
+
+
+def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, monkeypatch):
+    monkeypatch.setattr(mirror_files, "_FLUSH_S", 0.5)
+    drives, released = [drive(tmp_path, name) for name in "ab"], threading.Event()
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None) as home:
+            home.control.files._replica._thread.submit(released.wait)
+            try:
+                await home.put("buckets/a", b"1")
+                assert (await home.get("buckets/a")).value == b"1"
+                assert mirror_in(drives[1]) > mirror_in(drives[0])
+            finally:
+                released.set()
+
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("has_joined", [False, True])
