@@ -68,7 +68,8 @@ class MirrorFiles:
         """Run a query. If the first file's drive has failed, a complete copy serves reads until `move_to`."""
         try:
             return query(self.reader)
-        except (apsw.IOError, apsw.CantOpenError) as error:
+        # SQLite reports EIO from a read as corruption.
+        except (apsw.IOError, apsw.CantOpenError, apsw.CorruptError) as error:
             self._replica.failure = self._replica.failure or error
             for path, replica in self._copies.items():
                 if replica.is_idle:
