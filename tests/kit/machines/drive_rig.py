@@ -232,8 +232,8 @@ class DriveRig(MixedCluster):
         names = (Path(drive["directory"]).name for drive in status["drives"] if drive["is_up"])
         return {int(name.removeprefix("d")) for name in names}
 
-    def wait_for_detection(self, *, is_promised: bool) -> Promise:
-        """Wait until no node reports a lost drive as online, and return the promise then."""
+    def wait_for_detection(self, *, is_promised: bool) -> bool:
+        """Wait until no node reports a lost drive as online. Return False if a store that promised nothing does not get there."""
         lost = {*self.having("failed", "unmounted")}
         lost.update(d for n in self.nodes if n not in self.processes for d in self.drives_of(n))
 
@@ -252,8 +252,8 @@ class DriveRig(MixedCluster):
         except TimeoutError:
             if is_promised:
                 raise
-            return None
-        return self.promise()
+            return False
+        return bool(self.processes)
 
     def _check_processes(self, *, is_promised: bool) -> None:
         """Only a standalone server may refuse to start, and only if too many drives are missing."""

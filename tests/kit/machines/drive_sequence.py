@@ -95,7 +95,7 @@ class DriveSequence:
 
     def _check(self, promised: set[str]) -> None:
         rig, ledger = self._rig, self._rig.ledger
-        if rig.wait_for_detection(is_promised=promised == SERVING) is None and not promised:
+        if not rig.wait_for_detection(is_promised=promised == SERVING) and not promised:
             self._promise = None
         else:
             rig.serve([*ledger.reads(is_complete=False), *ledger.writes()], promised)
