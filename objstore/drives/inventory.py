@@ -153,7 +153,7 @@ class DriveInventory(Job):
         if drive.is_empty:
             return f"Its data was rebuilt on the other drives. {remedy}"
         if absence.obstacle:
-            return f"It cannot be healed around, because {absence.obstacle}. Replace it."
+            return f"It cannot be healed around, because {absence.obstacle}. Replace it, or add capacity."
         if drive.mark == OUT:
             return "Its data is being rebuilt on the other drives."
         if self._is_mixed or not self._directories.is_replicated:

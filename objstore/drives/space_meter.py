@@ -100,7 +100,8 @@ class SpaceMeter(Job):
                 while self._is_small:
                     if await self._advance() and self._started_s >= asked_s:
                         break
-        sizes = [self._bytes.get(one.slot) for one in self._inventory.counted(is_local=True)]
+        drives = self._inventory.counted(is_local=True)
+        sizes = [self._bytes.get(one.slot) for one in drives if not one.is_empty]
         return Space(physical_bytes=sum(filter(None, sizes)), is_physical_partial=None in sizes)
 
     async def _advance(self) -> bool:

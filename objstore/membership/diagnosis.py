@@ -139,8 +139,9 @@ async def drive_problems(inventory: DriveInventory) -> list[Problem]:
         if not drive.is_node_up:
             unreached[drive.address].append(drive.path)
         elif drive.cause or drive.is_full or drive.mark:
-            state = drive.cause or ("it is full" if drive.is_full else "it is online")
-            text = f"drive {drive.path}{' is offline' * bool(drive.cause)}: {state}. {inventory.next_step(drive)}"
+            state = "full" if drive.is_full else f"offline: {drive.cause}"
+            state = state if drive.cause or drive.is_full else "online"
+            text = f"drive {drive.path} is {state}. {inventory.next_step(drive)}"
             name = DRIVE_HEALING if inventory.is_healing(drive) else "drive"
             found.append(Problem(name=name, text=text.rstrip(), nodes=(drive.address,)))
     for address, paths in unreached.items():

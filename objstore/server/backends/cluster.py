@@ -167,6 +167,10 @@ class ClusterBackend(Backend):
         )
         check.register(peers.router)
         self._serve_tolerance()
+        _add_offline_notice(path.readiness, self.inventory)
+        self.drive_mark_out = DriveMarkOutJob(
+            self.inventory, self.drives, self.clock, self.is_catalog_balanced
+        )
         self.diagnosis.cluster_checks.append(self.changes.problems)
         self.diagnosis.cluster_checks.append(partial(emptied_partitions, self.control))
         self.diagnosis.cluster_checks.append(partial(drive_problems, self.inventory))
@@ -246,19 +250,14 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     differences = await diagnosis.differing_settings()
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
-    inventory = DriveInventory(
-        control, directories, settings.storage.drive_out_after_s, drives.lists
-    )
-    _add_offline_notice(process.readiness, inventory)
+    out_after_s = settings.storage.drive_out_after_s
+    inventory = DriveInventory(control, directories, out_after_s, drives.lists)
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
         catalog=replicas.node.catalog,
         directories=directories,
         inventory=inventory,
-        drive_mark_out=DriveMarkOutJob(
-            inventory, drives, process.clock, lambda: replicas.node.coordination.driver.is_balanced
-        ),
         drives=drives,
         distance=drives.distance,
         rings=rings,
