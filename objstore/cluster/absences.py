@@ -20,7 +20,14 @@ from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.instant import Clock
 from objstore.model.versioned import RecordCodec
 
-__all__ = ["ABSENT_DRIVES", "ABSENT_NODES", "Absence", "AbsenceTimer", "read_absences"]
+__all__ = [
+    "ABSENCE_CODEC",
+    "ABSENT_DRIVES",
+    "ABSENT_NODES",
+    "Absence",
+    "AbsenceTimer",
+    "read_absences",
+]
 
 ABSENT_NODES: Final = "absences/nodes/"
 ABSENT_DRIVES: Final = "absences/drives/"
@@ -37,12 +44,12 @@ class Absence(Struct, frozen=True, array_like=True):
     """The drive's shards and catalog replicas have moved to other drives."""
 
 
-_CODEC: Final = RecordCodec(Absence, version=1)
+ABSENCE_CODEC: Final = RecordCodec(Absence, version=1)
 
 
 async def read_absences(control: ControlStore, prefix: str) -> dict[str, Absence]:
     items = await control.list(prefix)
-    return {item.key.removeprefix(prefix): _CODEC.decode(item.value) for item in items}
+    return {item.key.removeprefix(prefix): ABSENCE_CODEC.decode(item.value) for item in items}
 
 
 class AbsenceTimer:
@@ -81,4 +88,4 @@ class AbsenceTimer:
                 await self._control.delete(self._prefix + name)
             for name, absence in absences.items():
                 if self.is_stored and absence != stored.get(name):
-                    await self._control.put(self._prefix + name, _CODEC.encode(absence))
+                    await self._control.put(self._prefix + name, ABSENCE_CODEC.encode(absence))

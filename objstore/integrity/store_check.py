@@ -231,7 +231,7 @@ def _not_named(
 ) -> Iterator[CheckedDirectory]:
     """Yield the store's directories that were not listed, which explains why their copies appear to be missing."""
     named = {directory.absolute() for directory in directories}
-    members = {member.drive for member in layout.data.current.members}
+    members = {member.drive for member in layout.data.current.members} - {*layout.released}
     for record in layout.records.values():
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:

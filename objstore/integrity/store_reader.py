@@ -16,9 +16,11 @@ import apsw
 import msgspec
 
 from objstore.clock import SystemClock
+from objstore.cluster.absences import ABSENCE_CODEC, ABSENT_DRIVES
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
+from objstore.cluster.drive_marks import MARKS, RETIRED
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
@@ -74,12 +76,18 @@ class StoreLayout:
     cluster: str = ""
     """The cluster that the store has joined; empty for a standalone store."""
     damage: DamageHistory = field(default_factory=DamageHistory)
+    released: Collection[DriveId] = ()
+    """The slots of the retired drives that are empty. The store does not need them."""
 
     def other_directories(self, slots: Collection[DriveId]) -> list[str]:
         """Return the last known paths of the store's directories, except those with these ring slots."""
         paths = {slot_of(record): record.path for record in self.records.values()}
         members = (member.drive for member in self.data.current.members)
-        return [paths.get(slot, f"drive {slot}") for slot in members if slot not in slots]
+        return [
+            paths.get(slot, f"drive {slot}")
+            for slot in members
+            if slot not in {*slots, *self.released}
+        ]
 
 
 def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
@@ -134,7 +142,15 @@ def _decode(reader: ControlReader, path: Path) -> StoreLayout:
         path,
         "" if cluster is None else cluster.value.decode(),
         _damage_history(reader),
+        {slot_of(record) for record in records if _is_released(reader, record.drive_id)},
     )
+
+
+def _is_released(reader: ControlReader, drive: DriveId) -> bool:
+    mark, absence = reader.get(MARKS + drive), reader.get(ABSENT_DRIVES + drive)
+    if mark is None or absence is None:
+        return False
+    return mark.value.decode() == RETIRED and ABSENCE_CODEC.decode(absence.value).is_empty
 
 
 def _damage_history(reader: ControlReader) -> DamageHistory:

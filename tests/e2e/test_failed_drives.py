@@ -195,6 +195,9 @@ def test_retire_a_working_drive(folder):
         assert (store.health(0)["drives"], store.health(0)["drives_offline"]) == (3, 0)
         assert (store.shard_states(), "OFFLINE" in store.log(0)) == ({"good"}, False)
         assert not store.admin(0, "capacity")["is_physical_partial"]
+        for words in (["check"], ["backup", "--to", str(folder / "backup")]):
+            done = store.run(CURRENT, *words, *map(str, store.directories(0)))
+            assert (done.returncode, "not listed" in done.stdout + done.stderr) == (0, False), done
         store.verify()
 
 
