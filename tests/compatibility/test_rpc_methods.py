@@ -124,6 +124,26 @@ ADDED = {
     ),
     "cluster.recover": (Method, [pack({"without": ["b:1"], "is_dry_run": True})], [pack(RECOVERY)]),
     "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
+    "recovery.count": (
+        Method,
+        [pack([{"/a/catalog.sqlite": [0]}, {"slot": "b:1"}])],
+        [
+            pack(
+                {
+                    "objects": 2,
+                    "by_node": {"b:1": 2},
+                    "is_estimate": True,
+                    "uncounted_partitions": 1,
+                }
+            )
+        ],
+    ),
+    "recovery.import": (Method, [pack(["/a/catalog.sqlite", {0: 2**32}])], [pack(["d", [0]])]),
+    "recovery.set_aside": (
+        Method,
+        [pack({"path": "/a/catalog.sqlite", "drive": "d", "run": 7, "logs": {}})],
+        [b""],
+    ),
     "recovery.open_buckets": (Method, [b""], [b""]),
     "recovery.plan_etcd": (Method, [pack(["b:1"])], [pack(RECOVERED), pack(None)]),
     "recovery.survey": (
