@@ -32,9 +32,14 @@ def test_it_tells_what_fails_while_directories_are_away():
             for number, away in ((1, 1), (2, 2), (3, 3)):
                 places.unmount(number)
                 wanted = f"{away} of 6 directories offline"
-                status, told = page_of(server, lambda _, told, wanted=wanted: wanted in told)
-                assert (status, wanted in told) == (200, True), told
-                assert ("bytes cannot be written" in told) == (away > 1), told
+                # Any two drives may fail, and large objects are then stored as copies.
+                status, told = page_of(
+                    server,
+                    lambda _, told, wanted=wanted, fails=away > 2: (
+                        wanted in told and ("keys cannot be written" in told) == fails
+                    ),
+                )
+                assert (status, "bytes cannot be written" in told) == (200, False), told
             for number in (0, 4, 5):
                 places.unmount(number)
             status, told = page_of(server, lambda status, _: status == 503)

@@ -112,6 +112,8 @@ def heal_shared_data(campaign):
     if has_choice_of_code(machine):
         for goal in ("two-nodes", "node", "node+drive"):
             machine.choose_code(goal)
+    if machine.store.shape.directories > 3:
+        machine.retire_drive(0)
     machine.add_drive()
     machine.replace_drive(1)
 
