@@ -252,11 +252,15 @@ class ReplicaMachine:
             if (left_bytes := left_bytes - replica.behind_bytes) <= 0:
                 return
 
-    def use_idle_time(self, now: Instant) -> None:
+    def use_idle_time(self, now: Instant, *, is_long: bool) -> None:
         """Do deferred work: leaders send their commit index, and the oldest backlogs are scheduled to be applied.
 
         Followers thus learn that their whole log is committed and apply it, which they need in order to serve local reads.
+        Without reads, a short pause serves only the followers that have learned so. Otherwise each would set off further leaders.
         """
+        if not (is_long or now < self.read_at + READERS_MS):
+            self._catch_up(one for p, one in self._lagging.items() if self.settled.get(p))
+            return
         leaders, self._unannounced = self._unannounced, {}
         for replica in leaders.values():
             replica.log.send_commit_index(now)

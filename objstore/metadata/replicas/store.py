@@ -586,16 +586,16 @@ class ReplicaStore:
 
         Return an empty list if a timer is due, or None on shutdown.
         """
-        machine = self._machine
-        idle_wait_s = IDLE_S if machine.has_readers(_now()) else UNREAD_IDLE_S
+        machine, idle_since = self._machine, monotonic()
         while True:
             deadline = machine.next_deadline()
             timeout = None if deadline is None else max(0.0, (deadline - _now()) / 1000)
             if self._is_cleanup_due:
                 timeout = 0.0
             elif machine.has_idle_work:
-                timeout = idle_wait_s if timeout is None else min(timeout, idle_wait_s)
-                idle_wait_s = 0.0
+                pause_s = IDLE_S if machine.has_readers(_now()) else UNREAD_IDLE_S
+                left_s = max(0.0, idle_since + pause_s - monotonic())
+                timeout = left_s if timeout is None else min(timeout, left_s)
             elif (idle_s := self._wal.wait_s) is not None:
                 timeout = idle_s if timeout is None else min(timeout, idle_s)
             try:
@@ -605,7 +605,7 @@ class ReplicaStore:
             except Empty:
                 if deadline is not None and _now() >= deadline:
                     return []
-                self._run_maintenance()
+                self._run_maintenance(monotonic() - idle_since)
                 continue
             return None if event is None else [event]
 
@@ -626,13 +626,13 @@ class ReplicaStore:
             self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
         self._cleaned_at = monotonic()
 
-    def _run_maintenance(self) -> None:
+    def _run_maintenance(self, idle_s: float) -> None:
         self.busy_since = monotonic()
         if self._is_cleanup_due:
             self._clean_up()
             self._wal.checkpoint_if_due(self._has_events)
         elif self._machine.has_idle_work:
-            self._machine.use_idle_time(_now())
+            self._machine.use_idle_time(_now(), is_long=idle_s >= UNREAD_IDLE_S)
             self._work(_now())
             self.copies.advance()
         else:

@@ -8,7 +8,7 @@ import pytest
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId
 from objstore.consensus.messages import AppendReply, AppendRequest, StateHash
 from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Lead
-from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.replicas.machine import READERS_MS, ReplicaMachine
 from objstore.metadata.replicas.partition import encode_commands, read_entry
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.state_machine.commands import OpenShard, PutVersion
@@ -103,6 +103,16 @@ def test_follower_acknowledges_an_entry_before_applying_it(follower):
     follower.catch_up()
     assert follower.cursor == 3
     assert follower.machine.image_point(PARTITION).index == 3
+
+
+def test_short_pause_applies_only_a_backlog_that_makes_the_replica_readable(follower):
+    machine, later = follower.machine, Instant(NOW + READERS_MS)
+    for entries, after, commit, applied in ((no_ops(1, 3), 0, 2, 0), ([], 3, 3, 3)):
+        follower.append(entries, after=after, commit=commit)
+        assert machine.has_readers(later) == bool(applied)
+        machine.use_idle_time(later, is_long=False)
+        follower.work()
+        assert follower.cursor == applied
 
 
 def test_backlog_of_committed_but_unapplied_entries_is_bounded(follower):
