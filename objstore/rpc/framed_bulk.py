@@ -21,7 +21,8 @@ from objstore.rpc.router import Router, is_unknown_method
 
 __all__ = ["FramedBulk", "register_framed_bulk"]
 
-PAYLOAD_BYTES_MAX: Final = 512 * KIB
+PAYLOAD_BYTES_MAX: Final = 256 * KIB
+"""Above this, the copies and TLS records cost more than the threads of a bulk connection."""
 IN_FLIGHT_BYTES_MAX: Final = 4 * MIB
 """Bounds the delay of the heartbeats and log entries that share the connection: 34 ms at 1 Gbit/s."""
 _ASK_AGAIN_S: Final = 60.0
