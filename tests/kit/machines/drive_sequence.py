@@ -22,7 +22,7 @@ _MINUTE_S: Final = 60.0
 def wait_after_node_loss(rig: DriveRig) -> None:
     """Wait for the minute that the promise for a drive after a node assumes, or until the store says that it is ready."""
     with suppress(TimeoutError):
-        wait_until(rig.promise, "", _MINUTE_S, accept=lambda p: limit(p, "writes") > 0, every_s=0.5)
+        wait_until(rig.promise, "", _MINUTE_S, accept=lambda p: limit(p, "reads") > 0, every_s=0.5)
 
 
 class DriveSequence:
