@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from objstore.cluster.tolerance import can_lose_two_drives
 from objstore.model.names import DriveId, NodeId
 from objstore.model.plural import counted
 from objstore.placement import ONE_ZONE, Member
@@ -31,13 +32,19 @@ def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, 
         return "auto", f"REJECTED      {STANDARD} is not EC:0 to EC:8. Correct or unset it."
     parity, nodes, name = int(found[1]), len(drives_by_node), f"{STANDARD}={value}"
     scheme = scheme_for_nodes(nodes) if nodes > 1 else scheme_for(drives_by_node[0])
-    goal = _goal(parity, drives_by_node)
-    survived = min(scheme.m, 2) if goal.startswith("node") else scheme.m
+    members = [
+        Member(DriveId(f"{node}/{drive}"), NodeId(str(node)), ONE_ZONE)
+        for node, count in enumerate(drives_by_node)
+        for drive in range(min(count, _SET_DRIVES_MAX))
+    ]
+    goal, survived = _goal(parity, drives_by_node, members), scheme.m
+    if goal.startswith("node") and (layout := choose_layout(members, goal)):
+        survived = layout.code.m if can_lose_two_drives(members) else min(layout.code.m, 2)
     effect = "The numbers of drives and nodes determine the scheme."
     if goal != "auto":
         effect = (
             f"A new cluster gets initial_data_tolerance={goal}. "
-            "An existing one keeps its scheme until you run `objstore-node tolerance --survive`."
+            "An existing one keeps its scheme until you run `objstore-node tolerance --survive`, and `--drives 2`."
         )
     if parity <= survived:
         return goal, f"Parity        {name} is met. {effect}"
@@ -53,12 +60,7 @@ def reduced_notice(value: str) -> str:
     return f"NOT MET       {REDUCED}: REDUCED_REDUNDANCY objects survive only one loss. Upload them as STANDARD, and unset it."
 
 
-def _goal(parity: int, drives_by_node: Sequence[int]) -> str:
-    members = [
-        Member(DriveId(f"{node}/{drive}"), NodeId(str(node)), ONE_ZONE)
-        for node, count in enumerate(drives_by_node)
-        for drive in range(min(count, _SET_DRIVES_MAX))
-    ]
+def _goal(parity: int, drives_by_node: Sequence[int], members: Sequence[Member]) -> str:
     cheapest = choose_layout(members, "node")
     if cheapest is None:
         return "auto"

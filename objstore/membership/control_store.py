@@ -101,25 +101,14 @@ async def open_cluster_control(
         )
         temporary = None if location.mirror else await asyncio.to_thread(ScratchFolder)
         directory = temporary.path if temporary else location.mirror or Path()
-        control = await stack.enter_async_context(
-            EtcdMirror(
-                await asyncio.to_thread(mirror_file, directory),
-                source,
-                jitter=random.Random(),  # noqa: S311 - the same
-                on_fatal=node.note_failure,
-            )
-        )
-        node.control = control
+        control = await _open_mirror(stack, directory, source, node)
         if program is not None and location.member is not None:
-            node_id = NodeId(peers.roster.node_id)
+            node_id, folder = NodeId(peers.roster.node_id), location.member / FOLDER
             node.admission = Admission(
-                RetryingControlStore(control), node_id, peers.address, location.member / FOLDER
+                RetryingControlStore(control), node_id, peers.address, folder
             )
-        if program is not None:
-            await stack.enter_async_context(control_task(_wake_on_changes, control, node))
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         await stack.enter_async_context(control_task(removal.follow))
-        control.on_wrong_etcd = source.forget_servers
         peers.control_position = lambda: tuple(control.position)
         repair = ControlRepair(source)
         repair.register(peers.router)
@@ -151,6 +140,18 @@ async def open_cluster_control(
             health.report_to,
             repair.restored_buckets,
         )
+
+
+async def _open_mirror(
+    stack: AsyncExitStack, directory: Path, source: EtcdControlStore, node: EtcdNode
+) -> EtcdMirror:
+    path, jitter = await asyncio.to_thread(mirror_file, directory), random.Random()  # noqa: S311 - spreads retries
+    control = node.control = EtcdMirror(path, source, jitter=jitter, on_fatal=node.note_failure)
+    control.on_wrong_etcd = source.forget_servers
+    await stack.enter_async_context(control)
+    if node.program is not None:
+        await stack.enter_async_context(control_task(_wake_on_changes, control, node))
+    return control
 
 
 async def _wake_on_changes(control: EtcdMirror, node: EtcdNode) -> None:

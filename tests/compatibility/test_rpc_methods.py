@@ -124,6 +124,8 @@ ADDED = {
     ),
     "cluster.recover": (Method, [pack({"without": ["b:1"], "is_dry_run": True})], [pack(RECOVERY)]),
     "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
+    "control.claim": (Method, [pack(["a:1", True])], [pack(True)]),
+    "control.rebuild": (Method, [b""], [b""]),
     "recovery.count": (
         Method,
         [pack([{"/a/catalog.sqlite": [0]}, {"slot": "b:1"}])],

@@ -9,7 +9,6 @@ ALLOWED = {
     "the supervisor": ["tasks"],
     "one call or request, whose caller receives the error": [
         "admin/api",
-        "cluster/control/replicated_store",
         "membership/cluster_recovery",
         "membership/serving_leases",
         "metadata/nodes/catalog",
@@ -20,7 +19,6 @@ ALLOWED = {
         "rpc/tcp",
     ],
     "one step, whose error is logged": [
-        "membership/control_directory",
         "metadata/nodes/background_calls",
     ],
     "one connection, which closes with it": [

@@ -25,7 +25,8 @@ def _first_node(tmp_path, monkeypatch):
     ("volumes", "value", "goal", "is_met"),
     [
         ("http://n{1...4}/d{1...4}", "EC:2", "node", True),
-        ("http://n{1...4}/d{1...4}", "EC:4", "node+drive", False),
+        ("http://n{1...4}/d{1...4}", "EC:4", "node+drive", True),
+        ("http://n{1...4}/d{1...4}", "EC:5", "node+drive", False),
         ("http://n{1...4}/d{1...4}", "EC:8", "two-nodes", False),
         ("http://n{1...5}/d{1...4}", "EC:4", "two-nodes", False),  # sets of ten drives
         ("http://n{1...4}/d", "EC:1", "node", True),
