@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from random import Random
 
 import pytest
+from botocore.exceptions import BotoCoreError, ClientError
 
+from tests.conftest import pattern_bytes
+from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.drive_rig import FAILOVER_S, drive_rig, limit, summary
 from tests.kit.machines.drive_sequence import wait_after_node_loss
 from tests.kit.machines.isolation import run_isolated
@@ -97,18 +102,42 @@ def test_every_request_works_without_two_drives(layout, choices):
     run_isolated(lose_two_drives, layout, *choices.split("-"))
 
 
+@contextmanager
+def linearizable_load(rig, nodes):
+    """Write and read a few shared keys through these nodes during the block, and check their histories afterwards."""
+    clients = [rig.client(node) for node in nodes]
+    clients[0].create_bucket(Bucket="shared")
+    load = KeyHistories("shared", pattern_bytes, Random(1), BotoCoreError, ClientError, pause_s=0.1)
+    with ThreadPoolExecutor() as pool:
+        running = [pool.submit(load.run, client, str(n)) for n, client in enumerate(clients)]
+        try:
+            yield
+            load.wait_for_all(FAILOVER_S)
+        finally:
+            load.end()
+    for each in running:
+        each.result()
+    load.check([rig.client(node) for node in rig.processes])
+
+
 def lose_node_and_drive(folder, choice):
+    """Two replicas of the node become learners, etcd is rebuilt, and they are promoted again."""
     with drive_rig(folder, "4x4", "node-and-drive") as rig:
         assert limit(rig.healthy, "writes", "drives_after_node") >= 1, summary(rig.healthy)
         first, drive, *_ = CHOICES[choice](rig)
-        rig.kill(rig.node_of(first))
-        check_every_request_works(rig)
-        wait_after_node_loss(rig)
-        if choice == "etcd":  # The members may have changed.
-            drive = next(one for one in etcd_drives(rig) if rig.node_of(one) in rig.processes)
-        rig.tell(f"drive {drive} fails after node {rig.node_of(first)}")
-        rig.damage("failed", drive)
-        check_every_request_works(rig)
+        lost = rig.node_of(first)
+        with linearizable_load(rig, [node for node in rig.nodes if node != lost]):
+            rig.kill(lost)
+            check_every_request_works(rig)
+            wait_after_node_loss(rig)
+            if choice == "etcd":  # The members may have changed.
+                drive = next(one for one in etcd_drives(rig) if rig.node_of(one) in rig.processes)
+            rig.tell(f"drive {drive} fails after node {lost}")
+            rig.damage("failed", drive)
+            check_every_request_works(rig)
+            rig.start(lost)
+            rig.wait_ready(lost)
+            check_every_request_works(rig)
         check_healing(rig, [drive])
 
 
