@@ -7,7 +7,7 @@ rebalancer the shards. A drive is marked out only if the others can hold the cur
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from statistics import median
 from typing import Final
@@ -117,7 +117,9 @@ class DriveMarkOutJob(Job):
         if not drive.mark:
             await self._mark(drive.drive_id, CATALOG)
         try:
-            before, after = await self.preview(drive)
+            # The rebalance could not finish while the new ring has another dead drive.
+            dead = [one.drive_id for one in self.inventory.all() if one.cause and one.is_node_up]
+            before, after = await self.preview(drive, dead)
         except PlacementError as error:
             return Absence(absence.offline_s, error.message)
         if (scheme := schemes_of(before).large) != schemes_of(after).large:
@@ -144,13 +146,13 @@ class DriveMarkOutJob(Job):
         _log.info("drive_emptied", directory=drive.name, drive=drive.drive_id)
         return Absence(absence.offline_s, is_empty=True)
 
-    async def preview(self, drive: KnownDrive) -> tuple[Ring, Ring]:
-        """Return the current data ring, and the one without a drive, which is cached. Raises `PlacementError`."""
+    async def preview(self, drive: KnownDrive, others: Iterable[DriveId] = ()) -> tuple[Ring, Ring]:
+        """Return the current data ring, and the one without a drive and `others`, which is cached. Raises `PlacementError`."""
         before = await newest_ring(self._control, DATA_RINGS)
         if before is None or all(m.is_draining or m.drive == drive.slot for m in before.members):
             raise PlacementError("no other drive stores data")
         marks = {name: OUT for name, mark in self.inventory.marks.items() if mark != CATALOG}
-        marks[drive.drive_id] = OUT
+        marks |= dict.fromkeys([drive.drive_id, *others], OUT)
         self._previews = {k: ring for k, ring in self._previews.items() if k[0] == before.version}
         if (after := self._previews.get(key := (before.version, frozenset(marks)))) is None:
             after = await wanted_ring(self._control, before, RingChange(marks=marks)) or before

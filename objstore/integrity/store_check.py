@@ -6,6 +6,7 @@ can be reported as missing. Run the check again to confirm. The result counts al
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -42,7 +43,7 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
-from objstore.storage.layout import read_identity
+from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
 
@@ -146,6 +147,12 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
             *(f"{d}: {why_no_layout(d)}" for d in directories),
             next_step="list all directories of the store; for a cluster, use `objstore-node cluster check`",
         )
+    retired = {r.path for r in layout.records.values() if slot_of(r) in layout.released}
+    directories = [
+        d
+        for d in directories
+        if str(d.absolute()) not in retired or os.access(d / IDENTITY_NAME, os.R_OK)
+    ]
     result = StoreCheck([CheckedDirectory(directory=directory) for directory in directories])
     readings: dict[DriveId, dict[PartitionId, ReplicaReading]] = {}
     files: dict[DriveId, CheckedDirectory] = {}

@@ -11,6 +11,7 @@ nodes therefore run the first step of `cluster recover` themselves (`recovery`),
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from time import monotonic
@@ -87,7 +88,7 @@ class EtcdRebuild:
         self._source = source
         self._peers = peers
         self._recovery = recovery
-        self._revision = -1
+        self._revision = sys.maxsize
         self._last_error = ""
         peers.router.register(REBUILD, self._serve)
 
@@ -125,19 +126,14 @@ class EtcdRebuild:
         control = self._home.control
         with suppress(ObjstoreError, apsw.Error):  # The mirror's drive may just have failed.
             if await read_drive_tolerance(control) == 1:
-                self._home.control.is_rebuilt_if_lost = False
-            elif (
-                not self._home.control.is_rebuilt_if_lost
-                and self._revision != await control.revision()
-            ):
-                self._revision, ring = (
-                    await control.revision(),
-                    await newest_ring(control, DATA_RINGS),
-                )
-                self._home.control.is_rebuilt_if_lost = (
-                    ring is not None and ring.drive_tolerance > 1
-                )
-        return self._home.control.is_rebuilt_if_lost
+                control.is_rebuilt_if_lost = False
+            elif not control.is_rebuilt_if_lost:
+                checked, self._revision = self._revision, await control.revision()
+                is_renumbered = checked > self._revision
+                if is_renumbered or control.last_change(DATA_RINGS, after_revision=checked):
+                    ring = await newest_ring(control, DATA_RINGS)
+                    control.is_rebuilt_if_lost = ring is not None and ring.drive_tolerance > 1
+        return control.is_rebuilt_if_lost
 
     async def _serves(self) -> bool:
         with suppress(Unavailable, TimeoutError):

@@ -126,6 +126,14 @@ def test_a_server_heals_until_its_scheme_needs_all_drives(folder):
         store.verify()
 
 
+def test_no_drive_is_marked_out_if_the_scheme_needs_another_dead_one(folder):
+    with Store(folder, nodes=1, drives=7) as store:
+        store.begin()
+        store.leave_out(0, *(paths := store.directories(0)[:2]))
+        store.wait_for("too few for the scheme 4+2", *paths)
+        assert [store.drive(path)["mark"] for path in paths] == ["catalog"] * 2
+
+
 def test_a_drive_that_returns_or_is_replaced_gets_data_again(folder):
     with Store(folder, nodes=1, drives=8) as store:
         store.begin()
@@ -198,6 +206,9 @@ def test_retire_a_working_drive(folder):
         for words in (["check"], ["backup", "--to", str(folder / "backup")]):
             done = store.run(CURRENT, *words, *map(str, store.directories(0)))
             assert (done.returncode, "not listed" in done.stdout + done.stderr) == (0, False), done
+        assert (
+            store.run(CURRENT, "check", *map(str, (first, *store.directories(0)))).returncode == 0
+        )
         store.verify()
 
 

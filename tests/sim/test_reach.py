@@ -68,7 +68,8 @@ def test_everything_happens_to_replicas_and_clients():
         assert isinstance(cluster.operator, Operator)
         assert cluster.operator.is_content
     points = [point for point in CrashPoint if point is not CrashPoint.AT_ONCE]
-    for what in (*points, *ChangeKind, "start", "failed sync", "image", "unknown outcome"):
+    changes = set(ChangeKind) - {ChangeKind.DEMOTE}  # `test_schedules.py` has schedules for that.
+    for what in (*points, *changes, "start", "failed sync", "image", "unknown outcome"):
         assert Witness.seen[what] > 0, what
     for fault in Fault:
         assert any(fault in plan.faults for plan in plans), fault

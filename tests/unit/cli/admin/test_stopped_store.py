@@ -29,7 +29,7 @@ pytestmark = pytest.mark.usefixtures("small_layout")
 AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
 READING = [
-    "job list",
+    *("job list", "drive list", "drive retire other --dry-run"),
     *("warehouse list", "warehouse show box"),
     "warehouse rollback box db.t --snapshot first --dry-run",
     *("access denied", "account list", "bucket list", "clock", "status"),
@@ -48,6 +48,7 @@ READING = [
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
     "ldap test": 1,
+    "drive retire": 1,
     "warehouse show": 1,
     "warehouse rollback": 1,
     "access explain": 1,
