@@ -59,6 +59,8 @@ def is_rebuild_due(
     `silent` are the nodes without a report that an operator has not taken out. `members` is None if no member can list them.
     """
     if members is None:
+        if any(part.is_serving for part in reports.values()):
+            return False  # That member is only slow. It may be the only voter, as after a rebuild.
         holders = [node for node, part in reports.items() if part.has_data and not part.is_joining]
     else:
         holders = [node for node in members if node in reports and reports[node].has_data]
@@ -151,9 +153,9 @@ class EtcdRebuild:
         able = sorted(node for node, part in reports.items() if part.has_drive)
         if not able:
             return None
-        members = None
+        members, is_running = None, any(part.is_serving for part in reports.values())
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(_PROBE_S):
+            async with asyncio.timeout(None if is_running else _PROBE_S):
                 members = [*map(str, await self._node.members())]
         count = self._node.configured_size() if members is None else len(members)
         if self._home.control.finds_etcd_empty:

@@ -40,7 +40,7 @@ def drive_lines(cluster: api.Cluster, *, with_ids: bool = False) -> Iterator[str
         if one in cluster.released:
             state = "retired"
         elif not one.is_up or one.is_full:
-            state = f"FULL: {state}" if one.is_up else f"OFFLINE: {one.cause}"
+            state = f"FULL (space or inodes): {state}" if one.is_up else f"OFFLINE: {one.cause}"
         yield f"{(one.drive_id or one.slot) if with_ids else ''}  {one.directory}  {state}"
         if one.next_step:
             yield f"    {one.next_step}"

@@ -20,6 +20,7 @@ from objstore.membership.etcd_rebuild import is_rebuild_due
         ("D-J", "ab", "", True),
         ("DJ-", "a", "", False),  # The rebuilt etcd is still growing.
         ("DJ-", None, "", True),  # A learner has no vote.
+        ("S--", None, "", False),  # A slow member may be the only voter.
         ("DD-", None, "", False),
         ("---", None, "", True),
         ("---DD", "abcde", "", True),
@@ -29,7 +30,7 @@ from objstore.membership.etcd_rebuild import is_rebuild_due
 def test_etcd_is_rebuilt_only_if_it_is_lost_and_no_change_can_be_missing(
     nodes, members, settled, is_due
 ):
-    """`D` has member data, `J` is joining, `-` has no data, and `?` is silent."""
+    """`D` has member data, `S` also serves, `J` is joining, `-` has no data, and `?` is silent."""
     states = dict(zip("abcde", nodes, strict=False))
     reports = {
         name: MemberReport(
@@ -37,6 +38,7 @@ def test_etcd_is_rebuilt_only_if_it_is_lost_and_no_change_can_be_missing(
             "",
             has_data=state != "-",
             is_joining=state == "J",
+            is_serving=state == "S",
             settled=tuple(settled),
         )
         for name, state in states.items()
