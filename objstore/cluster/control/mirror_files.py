@@ -26,8 +26,8 @@ __all__ = ["MirrorFiles"]
 
 T = TypeVar("T")
 
-_FLUSH_S: Final = 3.0
-"""A drive that takes longer for a write counts as hanging."""
+_FLUSH_S: Final = 6.0
+"""A drive that takes longer for a write counts as hanging. On an overloaded machine, a healthy one can take 3 seconds."""
 
 
 class MirrorFiles:
