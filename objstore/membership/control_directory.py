@@ -30,6 +30,7 @@ from objstore.drives.directories import DataDirectory
 from objstore.membership.control_location import ETCD_FOLDER, ControlLocation, has_member
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import MIB
+from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
 from objstore.tasks import TaskScope, until_tick, wait_for_event
 
@@ -268,7 +269,7 @@ class ControlDirectory:
         wanted = {d / FOLDER / CONTROL_FILE_NAME: d for d in copies[: MIRROR_COPIES - 1]}
         for path in self.control.files.keep_copies(wanted):
             try:
-                await self.control.add_copy(await asyncio.to_thread(mirror_file, wanted[path]))
+                await self.control.add_copy(await asyncio.to_thread(_mirror_on_drive, wanted[path]))
             except (ObjstoreError, apsw.Error, OSError):
                 self._resting[wanted[path]] = now_s + REST_S
         for directory in rested:
@@ -278,8 +279,10 @@ class ControlDirectory:
         temporary = None if directory else await asyncio.to_thread(ScratchFolder)
         await self._following.end()
         try:
-            target = temporary.path if temporary else directory
-            await self.control.move_to(await asyncio.to_thread(mirror_file, target or Path()))
+            if temporary is not None:
+                await self.control.move_to(await asyncio.to_thread(mirror_file, temporary.path))
+            elif directory is not None:
+                await self.control.move_to(await asyncio.to_thread(_mirror_on_drive, directory))
         except (ObjstoreError, apsw.Error, OSError) as error:
             _log.warning("control_cannot_leave", folder=str(self._mirror_at), cause=str(error))
             if directory is not None:
@@ -303,9 +306,16 @@ class ControlDirectory:
             temporary.close()
 
 
+def _mirror_on_drive(directory: Path) -> Path:
+    """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
+    (directory / IDENTITY_NAME).stat()
+    return mirror_file(directory)
+
+
 def _make_member_folder(directory: Path) -> None:
-    mirror_file(directory)
-    (directory / ETCD_FOLDER).mkdir(0o700, exist_ok=True)
+    if not (directory / ETCD_FOLDER).is_dir():
+        _mirror_on_drive(directory)
+        (directory / ETCD_FOLDER).mkdir(0o700, exist_ok=True)
 
 
 def _free(directory: Path) -> int:

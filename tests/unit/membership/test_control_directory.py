@@ -127,6 +127,22 @@ def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
     assert [bool(mirror_in(each).cluster) for each in drives[1:]] == [True] * 5 + [False]
 
 
+def test_nothing_is_written_to_a_mount_point_before_the_monitor_notices_it(tmp_path):
+    drives = [drive(tmp_path, name) for name in "ab"]
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), Member()) as home:
+            for directory in drives:
+                directory.rename(directory.with_suffix(".away"))
+                directory.mkdir()
+            await home._place()
+            home.lose("a")
+            await home._place()
+
+    asyncio.run(scenario())
+    assert [[*directory.iterdir()] for directory in drives] == [[], []]
+
+
 def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, monkeypatch):
     monkeypatch.setattr(mirror_files, "_FLUSH_S", 0.5)
     drives, released = [drive(tmp_path, name) for name in "ab"], threading.Event()
