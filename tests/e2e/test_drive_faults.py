@@ -172,10 +172,11 @@ def wait_until_renewed(server, directory, *, after):
 
 
 @contextmanager
-def serving(drives, tuned=QUICK):
+def serving(drives, tuned=QUICK, **settings):
     environment = {
         "OBJSTORE_RESERVE_BYTES": str(RESERVE_BYTES),
         "OBJSTORE_TRASH_RETENTION_S": "2",
+        **settings,
     }
     with WarmServer(
         drives.directories, buckets=[BUCKET], environment=environment, tuned=tuned
@@ -386,7 +387,8 @@ def are_noticed(server, directories):
 @pytest.mark.usefixtures("quick_layout")
 def test_two_filesystems_that_failed_are_used_again(drives):
     """Who is back first cannot be spared: better a copy that may lack its last entry than none. Both are renewed."""
-    with serving(drives) as server:
+    # With three catalog replicas, two drives are a quorum.
+    with serving(drives, OBJSTORE_INITIAL_DRIVE_TOLERANCE="1") as server:
         client = client_of(server)
         bodies = {f"k{number}": bytes([number]) * 20_000 for number in range(40)}
         for key, body in bodies.items():

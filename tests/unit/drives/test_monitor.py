@@ -196,13 +196,13 @@ class Node:
 
 
 @asynccontextmanager
-async def open_node(base, *, count=3):
+async def open_node(base, *, count=3, **storage):
     """Run a node with `count` directories below `base`."""
     dirs = tuple(base / f"d{number}" for number in range(count))
     async with AsyncExitStack() as stack:
         process = Process(stack, SystemClock(), Metrics(), Readiness())
         sites, settings = await open_directories(
-            process, Settings(storage=StorageSettings(dirs=dirs))
+            process, Settings(storage=StorageSettings(dirs=dirs, **storage))
         )
         yield Node(await open_multidrive(process, settings, sites))
 
@@ -354,7 +354,8 @@ def test_drive_suspected_of_losing_writes_is_not_reinitialized_while_a_quorum_ne
     """Another drive may fail between the decision to reinitialize and the reinitialization."""
 
     async def scenario():
-        async with open_node(tmp_path, count=6) as node:
+        # With three catalog replicas, two drives are a quorum.
+        async with open_node(tmp_path, count=6, initial_drive_tolerance=1) as node:
             await node.open_bucket()
             data_dir, other = node.sites.listed[1:3]
             old, data_dir.is_suspect = data_dir.drive_id, True
