@@ -115,7 +115,7 @@ class EtcdNode:
         self._peers = peers
         self._folder = Path()
         self._is_stopped = True
-        self.process = control_task(self._run_member)
+        self.process = control_task(self.run_member)
         """The scope in which the member runs."""
         self.program: EtcdProgram | None = None
         self.settled: set[str] = set()
@@ -225,7 +225,8 @@ class EtcdNode:
     def set_aside(self, folder: Path) -> None:
         MemberFiles(folder, self.address).set_aside()
 
-    async def _run_member(self) -> None:
+    async def run_member(self) -> None:
+        """Run the member of this node until cancelled."""
         if self.program is None:
             raise InvariantError("a member needs a program")
         files = etcd_pem_files(self._secrets, [self.address.host, "127.0.0.1"])
