@@ -62,6 +62,8 @@ class Caller:
     """The lifetime and dependencies of the caller's session, service account or share link; None for an ordinary access key."""
     pin: Pin | None = None
     """The only bucket that the caller can access, and the snapshot of it that the caller reads; None without such a limit."""
+    tenant: str = ""
+    """`ACCOUNT_ID/KIND/NAME` of the user, role or account behind the credentials; empty for an anonymous caller."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
@@ -138,7 +140,8 @@ def account_caller(identity: Identity) -> Caller:
         is_administrator=identity.is_root,
     )
     facts = _facts("Account", arn, account, account, {"aws:username": identity.name})
-    return Caller(identity=identity, principal=principal, facts=facts)
+    tenant = f"{account}/account/{identity.name}"
+    return Caller(identity=identity, principal=principal, facts=facts, tenant=tenant)
 
 
 def user_caller(
@@ -171,6 +174,7 @@ def user_caller(
         | _tag_facts(tags),
         policies=policies,
         boundary=boundary,
+        tenant=f"{account}/user/{identity.name}",
     )
 
 
@@ -208,6 +212,7 @@ def role_caller(
         facts=facts | _tag_facts(tags),
         policies=policies,
         boundary=boundary,
+        tenant=f"{account}/role/{role}",
     )
 
 
@@ -234,7 +239,10 @@ def ldap_caller(
     )
     facts = _facts("AssumedRole", arn, account, user_id, {"ldap:user": dn})
     facts |= {"aws:username": username, "ldap:username": username, "ldap:groups": groups}
-    return Caller(identity=identity, principal=principal, facts=facts, policies=policies)
+    tenant = f"{account}/ldap-user/{username[0]}"
+    return Caller(
+        identity=identity, principal=principal, facts=facts, policies=policies, tenant=tenant
+    )
 
 
 def _facts(
