@@ -29,7 +29,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 .PHONY: test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
@@ -192,6 +192,9 @@ bench-scale: setup ## Measure how one large request delays others, at 1x and 10x
 
 bench-large: setup ## Measure healing, housekeeping and backups at millions of objects (ARGS="--soak-minutes 60")
 	$(BIN)/python -m benchmarks.large_bench $(ARGS)
+
+bench-overload: setup ## Measure fairness, memory and rebuild speed under overload (ARGS="--minio PATH")
+	$(BIN)/python -m benchmarks.overload_bench $(ARGS)
 
 sim: setup ## Replay one simulated schedule (SEED=n; ARGS=--trace prints every event)
 	$(BIN)/python -m tests.kit.log_simulation --seed $(SEED) $(ARGS)

@@ -46,6 +46,20 @@ class MemoryCap:
         """The words that run a command under the limit."""
         return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self._path / "cgroup.procs")]
 
+    def anonymous_bytes(self) -> int:
+        """Return the memory in use that is not page cache."""
+        counters = self._counters("memory.stat")
+        return counters["anon" if "anon" in counters else "total_rss"]
+
+    def kills(self) -> int:
+        """Return how many processes the kernel has killed at the limit."""
+        is_v2 = (self._path / "memory.events").exists()
+        return self._counters("memory.events" if is_v2 else "memory.oom_control")["oom_kill"]
+
+    def _counters(self, name: str) -> dict[str, int]:
+        lines = (self._path / name).read_text().splitlines()
+        return {key: int(value) for key, value in map(str.split, lines)}
+
     def close(self) -> None:
         """Remove the cgroup. Its processes must have been ended."""
 

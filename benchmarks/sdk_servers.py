@@ -56,10 +56,10 @@ class Shape(NamedTuple):
     tls: TlsFiles | None
 
     def directories(self, home: Path, node: int) -> list[Path]:
-        """Create the data directories of a node."""
+        """Create the data directories of a node, if they are missing."""
         found = [home / f"node{node}-drive{number}" for number in range(self.drives)]
         for directory in found:
-            directory.mkdir(parents=True)
+            directory.mkdir(parents=True, exist_ok=True)
         return found
 
 
@@ -132,8 +132,16 @@ def isolate_network() -> None:
 def start_objstore(
     program: Path, home: Path, shape: Shape, options: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
-    ports, tls = [free_port() for _ in range(shape.nodes)], shape.tls
-    common = [program, "serve", *options]
+    ports = [free_port() for _ in range(shape.nodes)]
+    commands = objstore_commands(program, home, shape, options, ports)
+    return running(commands, ENVIRONMENT, home, ports[0], shape.tls)
+
+
+def objstore_commands(
+    program: Path, home: Path, shape: Shape, options: list[str], ports: list[int]
+) -> list[list]:
+    """Create the files of a store, and return the command of each node."""
+    common, tls = [program, "serve", *options], shape.tls
     if tls:
         common += ["--tls-cert", tls.cert, "--tls-key", tls.key]
     commands = [
@@ -149,14 +157,22 @@ def start_objstore(
             command.extend(
                 ["--cluster-secret-file", secret, "--peer-address", peer, "--join", ",".join(peers)]
             )
-    return running(commands, ENVIRONMENT, home, ports[0], tls)
+    return commands
 
 
 def start_minio(
     program: Path, home: Path, shape: Shape, options: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
-    ports, tls = [free_port() for _ in range(shape.nodes)], shape.tls
-    certificates = home / "certs"
+    ports = [free_port() for _ in range(shape.nodes)]
+    commands = minio_commands(program, home, shape, options, ports)
+    return running(commands, MINIO_ENVIRONMENT, home, ports[0], shape.tls)
+
+
+def minio_commands(
+    program: Path, home: Path, shape: Shape, options: list[str], ports: list[int]
+) -> list[list]:
+    """Create the files of a store, and return the command of each node."""
+    certificates, tls = home / "certs", shape.tls
     certificates.mkdir(parents=True)
     if tls:
         shutil.copy(tls.cert, certificates / "public.crt")
@@ -169,8 +185,31 @@ def start_minio(
     ]
     host = "" if is_cluster else "127.0.0.1"
     common = [program, "server", "--certs-dir", certificates, *options]
-    commands = [[*common, f"--address={host}:{port}", *drives] for port in ports]
-    return running(commands, MINIO_ENVIRONMENT, home, ports[0], tls)
+    return [[*common, f"--address={host}:{port}", *drives] for port in ports]
+
+
+def launch(commands: list[list], environment: dict[str, str], home: Path) -> subprocess.Popen:
+    """Start nodes in one new session, with their log in `home`."""
+    lines = [
+        shlex.join([*map(str, command), f"--console-address=127.0.0.1:{free_port()}"])
+        for command in commands
+    ]
+    with (home / "log").open("ab") as log:
+        return subprocess.Popen(
+            ["sh", "-c", " & ".join([*lines[1:], f"exec {lines[0]}"])],
+            env=environment | {"PATH": os.environ["PATH"], "HOME": str(home)},
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+
+
+def kill(process: subprocess.Popen) -> None:
+    """End what `launch` started."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
 
 
 @contextlib.contextmanager
@@ -180,19 +219,7 @@ def running(
     """Run the nodes of a store in one session, with their log in `home`, and create the bucket."""
     keys = Credentials(ACCESS_KEY, Secret(SECRET_KEY), "us-east-1")
     target = Target("127.0.0.1", port, bool(tls), keys, tls and tls.authority)
-    lines = [
-        shlex.join([*map(str, command), f"--console-address=127.0.0.1:{free_port()}"])
-        for command in commands
-    ]
-    with (home / "log").open("wb") as log:
-        process = subprocess.Popen(
-            ["sh", "-c", " & ".join([*lines[1:], f"exec {lines[0]}"])],
-            env=environment | {"PATH": os.environ["PATH"], "HOME": str(home)},
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
+    process = launch(commands, environment, home)
     try:
         if not create_bucket(target, process):
             raise SystemExit(f"{home.name} did not start:\n{(home / 'log').read_text()}")
@@ -200,9 +227,7 @@ def running(
         wait_until_idle(session_pids(process.pid))
         yield Server(home.name, target.url, process.pid)
     finally:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
+        kill(process)
 
 
 def create_bucket(target: Target, process: subprocess.Popen) -> bool:

@@ -1,0 +1,451 @@
+"""Overload and fairness: objstore beside MinIO, on one directory and on three nodes. Linux only.
+
+    python -m benchmarks.overload_bench --minio PATH                               everything
+    python -m benchmarks.overload_bench --layout directory --only latency --load listings
+    python -m benchmarks.overload_bench --layout directory --only memory --tls
+    python -m benchmarks.overload_bench --only shares -- --workers 2               options after -- go to `objstore-node serve`
+
+latency   A light tenant sends GETs and PUTs of 4 KiB on a schedule, alone and beside each load of a heavy tenant.
+          A batch deletion names 1,000 keys that do not exist. A failed request counts with the time that it took.
+shares    Two tenants saturate the store with 8 and 256 connections.
+limit     A user with a limit sends most requests to one node. objstore only.
+retries   600 clients upload 1 MiB, first without a timeout, then with a timeout of 2 s and an immediate retry.
+memory    2,000 slow and fast uploads and downloads, with 512 MiB for each node. Another tenant sends GETs, and PUTs of 2 MiB.
+rebuild   The last node is replaced three times. In the layout `directory`, one of three directories is replaced.
+
+One store runs at a time, and the clients use all its nodes. Clusters need root, `ip` and `etcd`. `memory` must create a cgroup.
+The exit code is 1 if objstore misses a target. The default run is short: raise --seconds for a steady p99, and for the rates
+of requests that take seconds.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import resource
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import uvloop
+
+from benchmarks.overload_load import (
+    OK,
+    RAMP_S,
+    Crowd,
+    Habits,
+    Schedule,
+    Timing,
+    delete_batch,
+    get,
+    put,
+    rates,
+    running,
+    send_all,
+)
+from benchmarks.overload_stores import Product, Store, started
+from benchmarks.sdk_servers import Shape, isolate_network
+from objstore.cli.bench.machine import commit, machine
+from objstore.cli.bench.request import Request
+from objstore.cli.bench.results import percentile
+from objstore.model.limits import KIB, MIB
+from tests.kit.clients.certificates import make_certificates
+from tests.kit.waiting import until, wait_until
+
+WARM_UP_S = RAMP_S + 1.0
+SLOWDOWN_MAX = 5
+SHARE_FACTOR_MAX = 1.5
+LIMIT_PER_S = 100
+LIMIT_ERROR_MAX = 0.2
+GOODPUT_SHARE_MIN = 0.5
+MEMORY_BYTES = 512 * MIB
+REBUILD_SHARE_MIN = 0.8
+REBUILD_START_TIMEOUT_S = 45.0
+BELOW_MINIO = "below MinIO"
+LAYOUTS = {"directory": 1, "cluster": 3}
+
+
+class Figure(NamedTuple):
+    """One cell of the table."""
+
+    label: str
+    text: str
+    target: str = ""
+    is_met: bool | None = None
+    value: float = 0.0
+    """What the target `BELOW_MINIO` compares."""
+
+
+def batch_deletions() -> list[Request]:
+    return [
+        delete_batch("/heavy", [f"absent/{n}/{key}" for key in range(1000)]) for n in range(200)
+    ]
+
+
+LOADS: dict[str, tuple[str, Callable[[], list[Request]]]] = {
+    "small": ("256 small PUTs", lambda: [put(f"/heavy/small/{n}") for n in range(256)]),
+    "large": ("64 PUTs of 8 MiB", lambda: [put(f"/heavy/large/{n}", 8 * MIB) for n in range(64)]),
+    "listings": ("64 listings", lambda: [get("/heavy", "list-type=2&prefix=listed%2F")] * 64),
+    "deletions": ("200 batch deletions", batch_deletions),
+}
+
+
+def failures(outcomes: Counter[str]) -> str:
+    return (
+        ", ".join(f"{count} x {kind}" for kind, count in outcomes.most_common() if kind != OK)
+        or "0"
+    )
+
+
+def readable(store: Store, user: str, count: int) -> list[Request]:
+    """Write small objects, and return their GETs."""
+    paths = [f"/{user}/read/{n}" for n in range(count)]
+    send_all(store.tenant(user), [put(path) for path in paths])
+    return [get(path) for path in paths]
+
+
+def light_requests(store: Store, put_bytes: int) -> list[Request]:
+    pairs = enumerate(readable(store, "light", 32))
+    return [each for n, read in pairs for each in (read, put(f"/light/written/{n}", put_bytes))]
+
+
+def beside(
+    light: Schedule,
+    crowds: Sequence[Crowd],
+    seconds: float,
+    sample: Callable[[], None] = lambda: None,
+) -> tuple[list[Timing], list[float]]:
+    """Run crowds until the light tenant has all its responses. Return its timings, and the rates of the crowds."""
+    warm_up_s = WARM_UP_S if crowds else 0
+    with light.started(warm_up_s, seconds) as pipe:
+        wait = partial(
+            until,
+            lambda: sample() or pipe.poll(),
+            "the light tenant",
+            2 * seconds + 60,
+            every_s=0.1,
+        )
+        found = rates(crowds, warm_up_s, wait)
+        return pipe.recv(), found
+
+
+def saturate(crowds: Sequence[Crowd], seconds: float, warm_up_s: float = WARM_UP_S) -> list[float]:
+    return rates(crowds, warm_up_s, partial(asyncio.sleep, seconds))
+
+
+def percentiles_ms(timings: list[Timing], percent: int) -> list[float]:
+    """Return a percentile of all requests, of the GETs and of the PUTs."""
+    groups = ((b"GET", b"PUT"), (b"GET",), (b"PUT",))
+    return [
+        1e3 * percentile(sorted(t.seconds for t in timings if t.method in g), percent)
+        for g in groups
+    ]
+
+
+def triple(values: Sequence[float]) -> str:
+    return " / ".join(f"{value:,.{int(value < 100)}f}" for value in values)
+
+
+def light_failures(label: str, timings: list[Timing]) -> Figure:
+    outcomes = Counter(timing.outcome for timing in timings)
+    return Figure(
+        label, f"{failures(outcomes)} of {len(timings)}", "0", outcomes[OK] == len(timings)
+    )
+
+
+def latency(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    heavy = store.tenant("heavy")
+    tenant = heavy if args.same_key else store.tenant("light")
+    light = Schedule(tenant, light_requests(store, 4 * KIB), args.light_rate)
+    if "listings" in args.load:
+        send_all(heavy, [put(f"/heavy/listed/{n:04d}", 1) for n in range(1000)])
+    store.settle()
+    idle = percentiles_ms(beside(light, [], args.seconds)[0], 50)
+    yield Figure("idle: median ms, all / GET / PUT", triple(idle))
+    for title, requests in map(LOADS.get, args.load):
+        store.settle()
+        crowd = Crowd(heavy, requests())
+        timings, (rate,) = beside(light, [crowd], args.seconds)
+        medians, tails = percentiles_ms(timings, 50), percentiles_ms(timings, 99)
+        ratios = [busy / alone for busy, alone in zip(medians, idle, strict=True)]
+        yield Figure(f"{title}: median ms", triple(medians))
+        yield Figure(
+            f"{title}: times idle",
+            triple(ratios),
+            f"each <= {SLOWDOWN_MAX}",
+            max(ratios) <= SLOWDOWN_MAX,
+        )
+        yield Figure(f"{title}: p99 ms", triple(tails), BELOW_MINIO, value=tails[0])
+        yield light_failures(f"{title}: light failures", timings)
+        yield Figure(f"{title}: heavy requests/s", f"{rate:,.1f}")
+        yield Figure(f"{title}: heavy errors", failures(crowd.outcomes))
+
+
+def shares(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    sizes = {"light": 8, "heavy": 256}
+    puts = {user: [put(f"/{user}/small/{n}") for n in range(size)] for user, size in sizes.items()}
+    gets = {user: readable(store, user, size) for user, size in sizes.items()}
+    for title, requests in (("PUT", puts), ("GET", gets)):
+        store.settle()
+        crowds = [Crowd(store.tenant(user), requests[user]) for user in sizes]
+        found = saturate(crowds, args.seconds)
+        factor = max(found) / min(found) if min(found) else float("inf")
+        yield Figure(f"{title}/s with 8 / 256 connections", triple(found))
+        yield Figure(
+            f"{title} factor", f"{factor:.2f}", f"<= {SHARE_FACTOR_MAX}", factor <= SHARE_FACTOR_MAX
+        )
+        yield Figure(f"{title} errors", failures(crowds[0].outcomes + crowds[1].outcomes))
+
+
+def limit(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    if store.product.is_minio:
+        return
+    label, target = f"share of {LIMIT_PER_S} requests/s", f"100% +- {LIMIT_ERROR_MAX:.0%}"
+    requests, nodes = readable(store, "limited", 32), store.tenant("limited")
+    store.settle()
+    try:
+        store.limit_requests("limited", LIMIT_PER_S)
+    except subprocess.CalledProcessError as error:
+        print(error.stderr, file=sys.stderr)
+        yield Figure(label, "cannot set the limit", target, is_met=False)
+        return
+    demands = (
+        (requests, Habits()),
+        (requests[:2], Habits(pause_s=0.1)),
+        (requests[:1], Habits(pause_s=0.5)),
+    )
+    crowds = [Crowd([node], *demand) for node, demand in zip(nodes, demands, strict=False)]
+    found = saturate(crowds, args.seconds, warm_up_s=2 * WARM_UP_S)
+    share = sum(found) / LIMIT_PER_S
+    yield Figure("GET/s of each node", triple(found))
+    yield Figure(label, f"{share:.0%}", target, abs(share - 1) <= LIMIT_ERROR_MAX)
+    yield Figure("errors", failures(sum((crowd.outcomes for crowd in crowds), Counter())))
+
+
+def retries(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    requests, found = [put(f"/heavy/retried/{n}", MIB) for n in range(600)], []
+    for title, habits in (("patient", Habits()), ("impatient", Habits(timeout_s=2, backoff_s=0))):
+        store.settle()
+        crowd = Crowd(store.tenant("heavy"), requests, habits)
+        found += saturate([crowd], 1.5 * args.seconds, warm_up_s=RAMP_S + 2)
+        yield Figure(f"{title}: uploads/s", f"{found[-1]:,.1f}")
+        yield Figure(f"{title}: errors", failures(crowd.outcomes))
+    yield share_of("impatient: share of patient", found[1], found[0], GOODPUT_SHARE_MIN)
+
+
+def share_of(label: str, rate: float, base: float, minimum: float) -> Figure:
+    text = f"{rate / base:.0%}" if base else "unknown"
+    return Figure(label, text, f">= {minimum:.0%}", rate >= minimum * base > 0)
+
+
+def memory(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    heavy, peak_bytes = store.tenant("heavy"), 0
+    send_all(heavy, [put(f"/heavy/film/{n}", 8 * MIB) for n in range(4)])
+    crowds = {}
+    for speed, bytes_per_s in (("slow", 32 * KIB), ("fast", 0)):
+        habits = Habits(bytes_per_s, backoff_s=1, socket_bytes=64 * KIB)
+        uploads = [put(f"/heavy/{speed}/{n}", 8 * MIB) for n in range(500)]
+        crowds[f"500 {speed} uploads"] = Crowd(heavy, uploads, habits)
+        crowds[f"500 {speed} downloads"] = Crowd(
+            heavy, [get(f"/heavy/film/{n % 4}") for n in range(500)], habits
+        )
+
+    def sample() -> None:
+        nonlocal peak_bytes
+        peak_bytes = max(peak_bytes, *(cap.anonymous_bytes() for cap in store.caps))
+
+    light = Schedule(store.tenant("light"), light_requests(store, 2 * MIB), 4)
+    timings, _ = beside(light, list(crowds.values()), 3 * args.seconds, sample)
+    kills = max(store.count_exited(), sum(cap.kills() for cap in store.caps))
+    yield Figure("killed processes", str(kills), "0", not kills)
+    yield Figure("peak anonymous MiB of a node", f"{peak_bytes / MIB:.0f}")
+    yield Figure("clients that connected", str(sum(map(Crowd.count_connected, crowds.values()))))
+    for title, crowd in crowds.items():
+        yield Figure(
+            f"{title}: finished; errors", f"{crowd.outcomes[OK]}; {failures(crowd.outcomes)}"
+        )
+    yield Figure("other tenant: median ms, all / GET / PUT", triple(percentiles_ms(timings, 50)))
+    yield light_failures("other tenant: failures", timings)
+
+
+def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    heavy, objects = store.tenant("heavy"), max(500, round(400 * args.seconds))
+    send_all(heavy, [put("/heavy/film", 32 * MIB)])
+    send_all(heavy, [put(f"/heavy/scans/{n}", 20 * KIB) for n in range(objects)])
+    slow = Habits(100 * KIB, socket_bytes=64 * KIB)
+    loads = {
+        "idle": Crowd(heavy, []),
+        "30 GET/s": Crowd(store.tenant("light"), readable(store, "light", 30), Habits(pause_s=1)),
+        "one slow download": Crowd(heavy, [get("/heavy/film")], slow),
+    }
+
+    def count() -> int:
+        return store.count_on_last_drive("heavy/scans")
+
+    async def measure(crowd: Crowd) -> float:
+        """Return the rate from 10% of the objects to 90%, or to the time limit."""
+        async with running(crowd):
+            try:
+                await until(
+                    lambda: count() >= 0.1 * objects, "", REBUILD_START_TIMEOUT_S, every_s=0.2
+                )
+            except TimeoutError:
+                print(
+                    f"The rebuild stopped at {count()} objects:\n{store.log_tail()}",
+                    file=sys.stderr,
+                )
+                return 0.0
+            started_s, before = time.monotonic(), count()
+            while True:
+                await asyncio.sleep(0.2)
+                elapsed_s, now = time.monotonic() - started_s, count()
+                if now >= 0.9 * objects or elapsed_s > 1.5 * args.seconds:
+                    return (now - before) / elapsed_s
+
+    wait_until(lambda: count() >= 0.9 * objects, "the objects on the last drive")
+    found = {}
+    for title, crowd in loads.items():
+        store.replace_drive()
+        found[title] = uvloop.run(measure(crowd))
+        yield Figure(f"{title}: objects/s", f"{found[title]:,.0f}")
+        if title != "idle":
+            yield share_of(
+                f"{title}: share of idle", found[title], found["idle"], REBUILD_SHARE_MIN
+            )
+
+
+PARTS = {part.__name__: part for part in (latency, shares, limit, retries, memory, rebuild)}
+Column = dict[tuple[str, str], Figure]
+"""The figures of one store, by part and label."""
+
+
+def measure_store(product: Product, shape: Shape, top: Path, args: argparse.Namespace) -> Column:
+    """Run the chosen parts. Those that need no special store share one."""
+    groups = (
+        (("latency", "shares", "limit", "retries"), shape, 0),
+        (("memory",), shape, MEMORY_BYTES),
+        (("rebuild",), shape._replace(drives=3 // shape.nodes), 0),
+    )
+    column: Column = {}
+    for names, layout, memory_bytes in groups:
+        if chosen := [name for name in names if name in args.only]:
+            with started(product, layout, top, memory_bytes) as store:
+                for name in chosen:
+                    for figure in PARTS[name](store, args):
+                        column[name, figure.label] = figure
+                        print(
+                            f"{product.name}, {name}, {figure.label}: {figure.text}",
+                            file=sys.stderr,
+                        )
+    return column
+
+
+def report(title: str, columns: dict[str, Column]) -> bool:
+    """Print a table, and return whether objstore meets all targets that could be checked."""
+    own, minio = columns.get("objstore", {}), columns.get("MinIO", {})
+    rows = [["", "", *columns, "target", ""]]
+    for key, figure in (own or minio).items():
+        is_met = figure.is_met if own else None
+        if own and figure.target == BELOW_MINIO and key in minio:
+            is_met = figure.value < minio[key].value
+        cells = [column[key].text if key in column else "-" for column in columns.values()]
+        rows.append([*key, *cells, figure.target, {True: "met", False: "MISSED", None: ""}[is_met]])
+    widths = [max(map(len, cells)) for cells in zip(*rows, strict=True)]
+    print(f"\n{title}")
+    for row in rows:
+        print("  ".join(map(str.ljust, row, widths)).rstrip(), flush=True)
+    return all(row[-1] != "MISSED" for row in rows)
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+
+    def add_list(flag: str, known: Sequence[str], default: Sequence[str] | None) -> None:
+        def parse(text: str) -> list[str]:
+            if unknown := set(text.split(",")) - set(known):
+                raise argparse.ArgumentTypeError(
+                    f"{min(unknown)!r} is not one of {', '.join(known)}"
+                )
+            return [name for name in known if name in text.split(",")]
+
+        add(flag, type=parse, default=default, metavar="LIST", help=f"some of {','.join(known)}")
+
+    add("--minio", type=Path, help="the MinIO server (conda-forge package minio-server)")
+    add(
+        "--objstore",
+        type=Path,
+        default=Path(sys.executable).with_name("objstore-node"),
+        help="another objstore-node",
+    )
+    add_list("--servers", ["objstore", "minio"], None)
+    add_list("--layout", list(LAYOUTS), list(LAYOUTS))
+    add_list("--only", list(PARTS), list(PARTS))
+    add_list("--load", list(LOADS), list(LOADS))
+    add(
+        "--seconds",
+        type=float,
+        default=4.0,
+        help="length of a measurement; some parts take up to three times as long",
+    )
+    add("--light-rate", type=float, default=50.0, help="requests per second of the light tenant")
+    add(
+        "--same-key",
+        action="store_true",
+        help="in `latency`, the light client uses the heavy tenant's key",
+    )
+    add("--tls", action="store_true")
+    add("--directory", type=Path, default=tempfile.gettempdir(), help="where the data is stored")
+    add("serve_options", nargs="*", metavar="SERVE-OPTION")
+    args = parser.parse_args()
+    args.servers = args.servers or ["objstore", "minio"][: 1 + bool(args.minio)]
+    if not (0 < args.seconds <= 300 and args.light_rate > 0):
+        parser.error("--seconds must be above 0 and at most 300, and --light-rate above 0")
+    if "minio" in args.servers and not (args.minio and args.minio.is_file()):
+        parser.error("--minio must be the path of the MinIO server")
+    if "minio" in args.servers and args.tls and "cluster" in args.layout:
+        parser.error(
+            "MinIO's cluster runs without TLS: pass --layout directory or --servers objstore"
+        )
+    return args
+
+
+def main() -> int:
+    args = parse_arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stop the servers as on Ctrl-C.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    if "cluster" in args.layout:
+        os.environ["PATH"] += (
+            f":{Path(__file__).resolve().parents[1] / '.tools/bin'}"  # `make etcd`
+        )
+        isolate_network()
+    products = [
+        Product("MinIO", args.minio.absolute(), [])
+        if name == "minio"
+        else Product(name, args.objstore.absolute(), args.serve_options)
+        for name in args.servers
+    ]
+    facts = f"{'TLS' if args.tls else 'HTTP'}, {machine()['cores']} cores, commit {commit()}, --seconds {args.seconds:g}"
+    is_met = True
+    with tempfile.TemporaryDirectory(prefix="overload-bench-", dir=args.directory) as folder:
+        top = Path(folder).resolve()
+        tls = make_certificates(top) if args.tls else None
+        for layout in args.layout:
+            shape = Shape(LAYOUTS[layout], 1, tls)
+            columns = {each.name: measure_store(each, shape, top, args) for each in products}
+            is_met &= report(f"Layout: {layout} ({facts})", columns)
+    return int(not is_met)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
