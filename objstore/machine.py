@@ -49,6 +49,7 @@ __all__ = [
     "full_segments",
     "give_back",
     "is_linux",
+    "lower_thread_priority",
     "reserve",
     "resident_bytes",
     "shared_memory",
@@ -58,6 +59,7 @@ __all__ = [
 ]
 
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
+_DATA_NICE: Final = 5
 _NO_RESERVING: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _LIBRARY: Final = ctypes.CDLL(None)
 _FALLOCATE: Final = getattr(_LIBRARY, "fallocate64", None) or getattr(_LIBRARY, "fallocate", None)
@@ -148,6 +150,17 @@ class ThreadPool(ThreadPoolExecutor):
         except RuntimeError:
             if not self._threads:
                 raise
+
+
+def lower_thread_priority() -> None:
+    """Mark the calling thread as one that processes object data, so that the event loop, the logs and etcd get a CPU first.
+
+    The thread keeps a third of the normal weight. With less, it would hold the GIL for too long while other programs run.
+    """
+    if is_linux():  # Elsewhere, a priority belongs to the whole process.
+        with suppress(OSError):
+            nice = os.getpriority(os.PRIO_PROCESS, os.getpid()) + _DATA_NICE
+            os.setpriority(os.PRIO_PROCESS, 0, nice)
 
 
 def use_large_pages(region: mmap.mmap) -> None:

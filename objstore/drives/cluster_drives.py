@@ -30,7 +30,9 @@ from objstore.tasks import TaskScope, until_tick
 
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
-DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
+DIRECTORIES: Final = Method[str, list[PublishedDirectory]](
+    "store.sites", 5.0, request=TEXT, is_control=True
+)
 """The RPC that lists a node's drives. The request is the caller's store ID; a node of another store returns an empty list."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2

@@ -13,6 +13,7 @@ A node that reaches no majority renews its lease with a write to etcd. A writer 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,9 +22,9 @@ from typing import Final
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.lease import Lease
+from objstore.cluster.control.lease import WAIT_S, Lease
 from objstore.cluster.control.mirror_messages import Position
-from objstore.cluster.control.problems import NO_LEASE
+from objstore.cluster.control.problems import LATE_MAJORITY, NO_LEASE, NO_MAJORITY
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import Write
 from objstore.cluster.nodes import REMOVED, NodeRecord
@@ -47,12 +48,14 @@ _OLD_LEASE_S: Final = 1.8
 _LONG_LEASE_LEVEL: Final = 4
 _ROUND_S: Final = 0.5
 """After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. The last before the expiry adds etcd."""
+_PENDING_MAX: Final = 8
+"""Requests for a grant in flight to one peer. A round does not wait for the last, so late responses still come in every round."""
 _NOT_READY_S: Final = 3.0
 """A node is not ready if it has had no lease for this long."""
 _LEASE_LEVEL: Final = 3
 """Releases below this feature level neither hold nor grant leases."""
 
-_GRANT: Final = Method[str, tuple[int, ...]]("control.lease", LEASE_S)
+_GRANT: Final = Method[str, tuple[int, ...]]("control.lease", LEASE_S, is_control=True)
 """Takes the ID of the calling node, and returns the position that it must reach."""
 _RELEASE: Final = Method[str, None]("control.release", 0.5)
 """Takes the ID of a node that has stopped serving, so that no change waits for its lease."""
@@ -84,7 +87,7 @@ class ServingLeases:
         self._members = members
         self._now_s = now_s
         self._started_s = now_s()
-        self._end_s = 0.0
+        self._end_s = self._renewing_since_s = 0.0
         self._rounds = 0
         """Rounds that have begun since the last renewal."""
         self._received: dict[str, float] = {}
@@ -96,14 +99,17 @@ class ServingLeases:
         self._applied = 0
 
     def register(self, router: Router) -> None:
-        router.register(_GRANT, self._grant)
+        router.register_immediate(_GRANT, self._grant)
         router.register(_RELEASE, self._forget_grant)
         router.register(_CONFIRM, self._confirm)
 
     def problem(self) -> str:
         """Return why the node is not ready, or an empty string. A mirror that is behind reports that itself."""
-        is_lost = self._now_s() > self._end_s + _NOT_READY_S and not self._mirror.is_behind
-        return NO_LEASE if is_lost else ""
+        lacking_s = self._now_s() - max(self._end_s, self._renewing_since_s)
+        if lacking_s <= _NOT_READY_S or self._mirror.is_behind:
+            return ""
+        connected = {self._node_id, *(peer.node_id for peer in self._peers if peer.is_connected)}
+        return NO_LEASE + (LATE_MAJORITY if self._is_majority(connected) else NO_MAJORITY)
 
     # --- changes
 
@@ -149,7 +155,7 @@ class ServingLeases:
         await self._apply_locally()
         return granted
 
-    async def _grant(self, node_id: str) -> tuple[int, ...]:
+    def _grant(self, node_id: str) -> tuple[int, ...]:
         self._granted[node_id] = self._now_s()
         return tuple(self._mirror.newest)
 
@@ -185,27 +191,26 @@ class ServingLeases:
 
     async def renew(self) -> None:
         """Keep the lease until cancelled."""
-        busy: set[RemoteNode | None] = set()
+        pending: Counter[RemoteNode | None] = Counter()
         had_problem, position = False, Position()
-        # Expired, but not yet a reason to report the node as not ready.
-        self._end_s = self._now_s()
+        self._renewing_since_s = self._now_s()
         async with asyncio.TaskGroup() as group:
             while True:
                 self._rounds += 1
                 for source in self._sources():
-                    if source not in busy:
-                        busy.add(source)
+                    if pending[source] < (1 if source is None else _PENDING_MAX):
+                        pending[source] += 1
                         renewal = group.create_task(self._renew_at(source))
-                        renewal.add_done_callback(partial(_release, busy, source))
+                        renewal.add_done_callback(partial(_release, pending, source))
                 if self._is_majority({self._node_id}):
                     await self._extend(self._now_s())
                 if position != self._mirror.newest:
                     position = self._mirror.newest
                     await self._etcd_leases()  # Seen early, an old item delays no change.
                 await asyncio.sleep(until_tick(_ROUND_S))
-                if (has_problem := bool(self.problem())) and not had_problem:
-                    _log.error("serving_lease_lost", cause=NO_LEASE)
-                had_problem = has_problem
+                if (problem := self.problem()) and not had_problem:
+                    _log.error("serving_lease_lost", cause=problem)
+                had_problem = bool(problem)
 
     async def release(self) -> None:
         """End the lease at a shutdown, and tell the peers. `renew` must have ended."""
@@ -251,7 +256,7 @@ class ServingLeases:
                 await self._extend(asked_s)
                 return
             node = source.node_id
-            async with asyncio.timeout(LEASE_S):
+            async with asyncio.timeout(WAIT_S):
                 await self._mirror.reach(await self._position_at(source))
             await self._count_grant(node, asked_s)
 
@@ -281,5 +286,5 @@ class ServingLeases:
             self.publish(self._end_s)
 
 
-def _release(busy: set[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:
-    busy.discard(source)
+def _release(pending: Counter[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:
+    pending -= Counter([source])

@@ -15,7 +15,7 @@ import functools
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Final, TypeVar
 
-from objstore.machine import ThreadPool
+from objstore.machine import ThreadPool, lower_thread_priority
 from objstore.model.errors import UnreadableData, check
 from objstore.model.limits import MIB
 from objstore.model.objects import Scheme
@@ -39,7 +39,7 @@ T = TypeVar("T")
 _NARROW_K_MAX: Final = 4
 _STRETCHED_BLOCKS_MAX: Final = 4
 """Blocks are stretched only in bodies of up to this many blocks. In a longer body, one short block costs too little to matter."""
-_THREADS: Final = ThreadPool(40, thread_name_prefix="coding")
+_THREADS: Final = ThreadPool(40, "coding", lower_thread_priority)
 """Separate from the event loop's default pool, because a hung drive can block all threads of that pool."""
 
 

@@ -42,8 +42,8 @@ class DriveService:
             router.register_bulk(method, handle)
 
         register_framed_bulk(router)
-        router.register_bulk(calls.WRITE, self._write)
-        router.register_bulk(calls.READ, self._read)
+        router.register_bulk(calls.WRITE, self._write, _written_bytes)
+        router.register_bulk(calls.READ, self._read, lambda request: request.length)
         serve(calls.PING, lambda drive, _: drive.ping())
         serve(calls.USAGE, lambda drive, _: drive.usage())
         serve(calls.LINK, lambda drive, request: drive.link(request.links))
@@ -63,7 +63,7 @@ class DriveService:
         raise DriveUnavailable("the drive is not in service on its node", drive=drive_id)
 
     async def _write(self, request: calls.Shards, payload: memoryview) -> _WithPayload[None]:
-        if sum(header.payload_bytes for header in request.headers) != len(payload):
+        if _written_bytes(request) != len(payload):
             raise CorruptRecord("the payload length does not match the shard lengths")
         shards, end = [], 0
         for header in request.headers:
@@ -78,6 +78,10 @@ class DriveService:
         if data is None:
             data = await drive.read(shard_id, start=request.start, length=request.length)
         return None, (data,)
+
+
+def _written_bytes(request: calls.Shards) -> int:
+    return sum(header.payload_bytes for header in request.headers)
 
 
 async def _list_whole(drive: Drive, request: calls.OfDirectory) -> tuple[str, ...]:

@@ -7,6 +7,8 @@ Guarantees
     * Cancellation and timeouts leave the stream usable: the other side cancels the handler, and a late response is dropped.
     * Memory is bounded. Beyond `requests_max` waiting callers, `call` raises `SlowDown`. Beyond as many requests in flight, the
       receiver stops reading, so the sender's buffer fills and its callers wait.
+    * A control method does not wait for the send buffer, and has a reserve of `requests_max`. Its timeout counts from the last
+      frame that arrived, up to four times as long: a peer that responds late is busy, and one that is silent may have failed.
     * When a stream ends, all waiting calls fail and all running handlers are cancelled.
 
 A handler may call back over the same connection, but only with a deadline, because responses are read in order with requests.
@@ -45,7 +47,7 @@ from objstore.rpc.frames import (
     Hello,
     Request,
 )
-from objstore.rpc.method import Method
+from objstore.rpc.method import CONTROL_METHODS, Method
 from objstore.rpc.router import Deferred, Immediate
 from objstore.rpc.tcp import handed_over
 
@@ -56,6 +58,9 @@ R = TypeVar("R")
 
 _EXPIRY_INTERVAL_S: Final = 0.01
 """The shortest time between two scans for expired calls."""
+_CONTROL_STRETCH: Final = 4
+_CONTROL_SHARE: Final = 16
+"""One in this many of a connection's requests is reserved for control methods."""
 _READ_AHEAD_BYTES: Final = MIB
 """With the default limit, a burst of commands would pause and resume the socket."""
 
@@ -83,6 +88,12 @@ class _Call(Struct, frozen=True):
     response: asyncio.Future[Any]
     decode: Callable[[bytes], Any]
     deadline: float
+    control_timeout_s: float
+    """0 unless the method is a control method."""
+
+    def due(self, received_at: float) -> float:
+        latest = self.deadline + (_CONTROL_STRETCH - 1) * self.control_timeout_s
+        return min(max(self.deadline, received_at + self.control_timeout_s), latest)
 
 
 class FramedConnection:
@@ -110,6 +121,7 @@ class FramedConnection:
         self._timer: asyncio.TimerHandle | None = None
         """One timer serves the deadlines of all calls."""
         self._timer_due = inf
+        self._received_at = 0.0
         self._serving: dict[int, asyncio.Future[Any]] = {}
         self._released = asyncio.Event()
 
@@ -117,9 +129,10 @@ class FramedConnection:
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
         """Return the response body. The module docstring lists the errors."""
-        request_id, response = self._expect(bytes, deadline_s)
+        is_control = method in CONTROL_METHODS
+        request_id, response = self._expect(bytes, deadline_s, is_control=is_control)
         try:
-            if self._stream.is_congested:
+            if self._stream.is_congested and not is_control:
                 await self._wait_for_room(deadline_s)
             self._stream.send(Request(request_id, method, body, tracing.traceparent()))
             return await response
@@ -153,17 +166,18 @@ class FramedConnection:
             self._stream.send(Request(-self._last_id, method, body))
 
     def _expect(
-        self, decode: Callable[[bytes], R], timeout_s: float
+        self, decode: Callable[[bytes], R], timeout_s: float, *, is_control: bool = False
     ) -> tuple[int, asyncio.Future[R]]:
         """Return the ID of a new request and the future of its response."""
         if self.closed.is_set():
             raise _lost(self.peer)
-        if len(self._waiting) >= self._limits.requests_max:
+        most = self._limits.requests_max
+        if len(self._waiting) >= (most if is_control else most - most // _CONTROL_SHARE):
             raise SlowDown
         self._last_id += 1
         response: asyncio.Future[R] = self._loop.create_future()
         deadline = self._loop.time() + timeout_s
-        self._waiting[self._last_id] = _Call(response, decode, deadline)
+        self._waiting[self._last_id] = _Call(response, decode, deadline, timeout_s * is_control)
         if deadline < self._timer_due:
             self._set_timer(deadline)
         return self._last_id, response
@@ -183,11 +197,12 @@ class FramedConnection:
 
     def _expire(self) -> None:
         now = max(self._loop.time(), self._timer_due)
-        for request_id in [key for key, call in self._waiting.items() if call.deadline <= now]:
+        dues = {key: call.due(self._received_at) for key, call in self._waiting.items()}
+        for request_id in [key for key, due in dues.items() if due <= now]:
             self._stream.send(Cancel(request_id))
             error = Unavailable("the request timed out: the outcome is unknown", peer=self.peer)
             self._fail(request_id, error)
-        earliest = min((call.deadline for call in self._waiting.values()), default=inf)
+        earliest = min((due for due in dues.values() if due > now), default=inf)
         self._set_timer(max(earliest, now + _EXPIRY_INTERVAL_S))
 
     def _complete(self, request_id: int, body: bytes) -> None:
@@ -225,6 +240,7 @@ class FramedConnection:
         with suppress(OSError, CorruptRecord):
             frames = self._early or await self._stream.receive()
             while frames:
+                self._received_at = self._loop.time()
                 for frame in frames:
                     if not isinstance(frame, Request):
                         self._take(frame)

@@ -31,7 +31,7 @@ from objstore import tracing
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer, BulkClient, Client, RemoteNode
 
-__all__ = ["TEXT", "BulkMethod", "Codec", "Method", "Results", "SizedMethod"]
+__all__ = ["CONTROL_METHODS", "TEXT", "BulkMethod", "Codec", "Method", "Results", "SizedMethod"]
 
 T = TypeVar("T")
 Request = TypeVar("Request")
@@ -49,6 +49,9 @@ class Codec(Generic[T]):
 
 TEXT: Final = Codec[str](str.encode, lambda data: str(data, "utf-8"))
 """Plain UTF-8."""
+
+CONTROL_METHODS: Final[set[str]] = set()
+"""The names of the methods that are declared with `is_control`. The transports do not queue them behind client work."""
 
 _EMPTY: Final = Codec[None](lambda _: b"", lambda _: None)
 _RAW: Final = Codec[bytes](bytes, bytes)
@@ -73,7 +76,10 @@ class _Declaration(Generic[Request, Response]):
         *,
         request: Codec[Request] | None = None,
         response: Codec[Response] | None = None,
+        is_control: bool = False,
     ) -> None:
+        if is_control:
+            CONTROL_METHODS.add(name)
         self.name = name
         self.timeout_s = timeout_s
         if request is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
+from contextlib import suppress
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -49,6 +50,7 @@ class Router:
         self._framed: dict[str, _Route] = {}
         self._bulk: dict[str, _Route] = {}
         self._sized: set[str] = set()
+        self._weights: dict[str, Callable[[Buffer], int]] = {}
         self._taskless: dict[str, Callable[[Buffer], Deferred[Any] | Immediate]] = {}
 
     def register(
@@ -90,16 +92,29 @@ class Router:
         self,
         method: BulkMethod[Request, Response],
         handler: Callable[[Request, memoryview], Awaitable[tuple[Response, Sequence[Buffer]]]],
+        weigh: Callable[[Request], int] | None = None,
     ) -> None:
-        """Like `register`. The handler also receives and returns a payload."""
+        """Like `register`. The handler also receives and returns a payload.
+
+        With `weigh`, a request waits until that many bytes are reserved. Its handler must then not call another node.
+        """
         self._require_free(method.name)
         self._bulk[method.name] = method.request, handler, method.response
+        if weigh is not None:
+            self._weights[method.name] = lambda body: weigh(method.request.decode(body))
+
+    def bytes_to_reserve(self, name: str, body: Buffer) -> int:
+        """Return the memory for the payloads of a bulk request. Any thread may call this."""
+        with suppress(ValueError):  # `handle_bulk` reports a malformed request.
+            return self._weights[name](body) if name in self._weights else 0
+        return 0
 
     def copy(self) -> Router:
         """Return a router with the same handlers, to which those of a single connection can be added."""
         copy = Router()
         copy._framed, copy._bulk = self._framed.copy(), self._bulk.copy()
         copy._sized, copy._taskless = self._sized.copy(), self._taskless.copy()
+        copy._weights = self._weights.copy()
         return copy
 
     def handle(self, name: str, body: Buffer) -> Awaitable[bytes]:

@@ -28,6 +28,10 @@ class Flow:
         self.pending -= 1
         self._since = now_s
 
+    def postpone(self, now_s: float) -> None:
+        """Record that all operations are still queued, behind others that make progress."""
+        self._since = now_s
+
     def stalled_s(self, now_s: float) -> float:
         """Return how long, in seconds, operations have been in flight without any of them completing; 0 if none is in flight."""
         return now_s - self._since if self.pending else 0.0

@@ -15,6 +15,7 @@ import fcntl
 import os
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from time import monotonic
 from typing import Any, Final, TypeVar
@@ -85,6 +86,7 @@ class PosixDrive:
         self._clock = clock
         self._lock_fd = lock_fd
         self._threads = Threads(threads, f"drive-{identity.drive_id}")
+        self._threads_count = threads
         self._is_closed = False
         self._suspension = ""
         self._suspensions_count = 0
@@ -297,7 +299,12 @@ class PosixDrive:
         return call.future
 
     def _on_end(self, call: ThreadCall[Any]) -> None:
-        self._waiting.pop(call).end(monotonic())
+        flow, now_s = self._waiting[call], monotonic()
+        other = self._writes if flow is self._reads else self._reads
+        # Reads and writes share one queue, so only the oldest calls can have started.
+        if other.pending and other not in islice(self._waiting.values(), self._threads_count):
+            other.postpone(now_s)
+        self._waiting.pop(call).end(now_s)
         self._read_intervals.pop(call, None)
 
     def _schedule_maintenance(self) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from objstore.cluster.control.problems import NO_LEASE, public_error
 
-__all__ = ["LEASE_WORD", "Lease"]
+__all__ = ["LEASE_WORD", "WAIT_S", "Lease"]
 
 LEASE_WORD: Final = 1
 """Index of the shared memory word that holds the expiry time of the node's serving lease, in ms of the boot clock."""
@@ -38,13 +38,16 @@ class Lease:
         return now_s < self._end_s
 
     async def wait(self, check: Callable[[], None]) -> None:
-        """Wait until the lease is valid, or raise `Unavailable` after `WAIT_S`.
+        """Wait until the lease covers the time of this call, or raise `Unavailable` after `WAIT_S`.
+
+        On an overloaded cluster, a renewal can have expired when it arrives. It still proves that this node has every change
+        that was acknowledged before its end, and a later change is concurrent with the caller's request.
 
         `check` is called repeatedly during the wait, and can raise an exception to end it early.
         """
-        deadline_s = self._now_s() + WAIT_S
-        while not self.is_held():
-            if self._now_s() >= deadline_s:
+        called_s = self._now_s()
+        while self._read_end_s() <= called_s:
+            if self._now_s() >= called_s + WAIT_S:
                 raise public_error(NO_LEASE)
             await asyncio.sleep(_POLL_S)
             check()

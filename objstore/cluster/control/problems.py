@@ -14,7 +14,9 @@ __all__ = [
     "ETCD_UNREACHABLE",
     "FULL_REMEDY_EXTERNAL",
     "FULL_REMEDY_MANAGED",
+    "LATE_MAJORITY",
     "NO_LEASE",
+    "NO_MAJORITY",
     "ROLLED_BACK",
     "explained",
     "public_error",
@@ -49,8 +51,16 @@ BEHIND: Final = (
 )
 NO_LEASE: Final = (
     "this node cannot confirm its copy of buckets, users and keys with a majority of the nodes or with etcd, and serves no "
-    "requests until it can: start the other nodes or repair the network, and see `objstore-node cluster status`"
+    "requests until it can: see `objstore-node cluster status`"
 )
+NO_MAJORITY: Final = (
+    ". It is not connected to a majority: start the other nodes, or check the network"
+)
+LATE_MAJORITY: Final = (
+    ". It is connected to a majority, which does not respond in time: check the CPU load of the nodes, and whether one is "
+    "paused or loses packets"
+)
+"""One of these two follows `NO_LEASE` in the log and in the readiness check."""
 
 
 def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:

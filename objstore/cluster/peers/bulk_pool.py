@@ -19,7 +19,7 @@ from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
 
-from objstore import tracing
+from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Allocator,
@@ -33,6 +33,7 @@ from objstore.cluster.peers.handshake import ClockReading, ConnectionKind, pream
 from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
 from objstore.rpc.client import Buffer
+from objstore.rpc.method import CONTROL_METHODS
 from objstore.rpc.tcp import HANDSHAKE_S
 from objstore.threads import ThreadCall, Threads
 
@@ -137,6 +138,8 @@ class BulkPool:
     def _exchange(
         self, request: BulkRequest, payload: Sequence[Buffer], until_s: float
     ) -> BulkResponse:
+        if request.method not in CONTROL_METHODS:
+            machine.lower_thread_priority()
         stream = self._idle_stream() or self._open()
         self._busy.add(stream)
         try:

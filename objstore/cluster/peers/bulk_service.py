@@ -7,11 +7,11 @@ import socket
 from collections.abc import Sequence
 from queue import SimpleQueue
 from threading import Thread, current_thread
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import structlog
 
-from objstore import tracing
+from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Allocator,
@@ -21,7 +21,9 @@ from objstore.cluster.peers.bulk_stream import (
     fresh_buffer,
 )
 from objstore.cluster.peers.credentials import Credentials
+from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.local_node import LocalNode
+from objstore.cluster.peers.payload_budget import PayloadBudget
 from objstore.model.errors import (
     CorruptRecord,
     Draining,
@@ -35,6 +37,8 @@ from objstore.rpc.tcp import HANDSHAKE_S
 __all__ = ["BulkService"]
 
 _Reply: TypeAlias = tuple[BulkReply, Sequence[Buffer]]
+_TRANSFER_S: Final = 60.0
+"""A caller that stalls for this long within a payload loses its connection, and with it the reserved memory."""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -47,10 +51,12 @@ class BulkService:
         local: LocalNode,
         router: Router,
         take: Allocator = fresh_buffer,
+        budget: PayloadBudget | None = None,
     ) -> None:
         self._local = local
         self._router = router
         self._allocate = take
+        self._budget = budget or PayloadBudget()
         self._loop = asyncio.get_running_loop()
         self._threads: set[Thread] = set()
         self._streams: set[BulkStream] = set()
@@ -93,9 +99,15 @@ class BulkService:
             self._streams.add(stream)
             caller = self._handshake(stream)
             self._loop.call_soon_threadsafe(authenticated.set)
-            stream.set_timeout(IDLE_S)
-            while not self._is_closing:
-                self._serve(stream, caller)
+            with self._budget.share(caller.address) as share:
+                while not self._is_closing:
+                    stream.set_timeout(IDLE_S)
+                    request = stream.receive_frame(BulkRequest)
+                    stream.set_timeout(_TRANSFER_S)
+                    if size := self._router.bytes_to_reserve(request.method, request.body):
+                        machine.lower_thread_priority()
+                    with share.reserve(size):
+                        self._serve(stream, request, caller.node_id)
         except (OSError, CorruptRecord) as error:
             _log.debug("bulk_connection_ended", cause=str(error))
         finally:
@@ -107,8 +119,8 @@ class BulkService:
             self._loop.call_soon_threadsafe(authenticated.set)
             self._threads.discard(current_thread())
 
-    def _handshake(self, stream: BulkStream) -> str:
-        """Authenticate an incoming connection, exchange handshake messages, and return the remote node's ID."""
+    def _handshake(self, stream: BulkStream) -> Handshake:
+        """Authenticate an incoming connection, exchange handshake messages, and return the caller's."""
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
         remote = stream.read_handshake()
@@ -116,10 +128,10 @@ class BulkService:
         stream.send_handshake(response)
         if response.objection:
             raise ConnectionRefusedError(response.objection)
-        return remote.node_id
+        return remote
 
-    def _serve(self, stream: BulkStream, caller: str) -> None:
-        request, payload = stream.receive(BulkRequest, self._allocate)
+    def _serve(self, stream: BulkStream, request: BulkRequest, caller: str) -> None:
+        payload = stream.receive_payload(request, self._allocate)
         if caller in self._local.expelled:
             raise ConnectionRefusedError("the caller was expelled from the cluster")
         finished: SimpleQueue[asyncio.Task[_Reply]] = SimpleQueue()

@@ -157,13 +157,21 @@ class BulkStream:
 
         `take` allocates the payload buffer. `until_s` is an optional deadline for the payload, on the monotonic clock.
         """
+        frame = self.receive_frame(kind)
+        return frame, self.receive_payload(frame, take, until_s)
+
+    def receive_frame(self, kind: type[_Frame]) -> _Frame:
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
         if length > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame has an invalid length", size=length)
         try:
-            frame = msgspec.msgpack.decode(self._read(length), type=kind)
+            return msgspec.msgpack.decode(self._read(length), type=kind)
         except msgspec.DecodeError as error:
             raise CorruptRecord(f"a frame cannot be decoded: {error}") from error
+
+    def receive_payload(
+        self, frame: BulkRequest | BulkReply, take: Allocator, until_s: float | None = None
+    ) -> memoryview:
         size = frame.payload_bytes
         if not 0 <= size <= PAYLOAD_BYTES_MAX:
             raise CorruptRecord("a payload has an invalid length", size=size)
@@ -173,7 +181,7 @@ class BulkStream:
             receive_sealed(fill, self._read(KEY_BYTES), payload, take(STEP_BYTES))
         else:
             self._fill(payload, until_s)
-        return frame, payload
+        return payload
 
     def _fill(
         self, target: memoryview, until_s: float | None = None, *, is_raw: bool = False

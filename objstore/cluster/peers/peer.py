@@ -23,7 +23,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
-from objstore.rpc.method import Method
+from objstore.rpc.method import CONTROL_METHODS, Method
 from objstore.tasks import until_tick, wait_for_event
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
@@ -47,7 +47,7 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
     """How up to date the responding node's local copy of etcd is, as a `mirror_messages.Position`. Older releases omit it."""
 
 
-BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
+BEAT: Final = Method[None, Beat]("beat", _SILENT_S, is_control=True)
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,7 +94,8 @@ class Peer:
         self._is_dropped = False
         self._redial = asyncio.Event()
         self._new_pool = partial(BulkPool, address, local, take, expected=lambda: self.node_id)
-        self._bulk = self._new_pool()
+        self._bulk, self._control_bulk = self._new_pool(), self._new_pool()
+        """Large batches of log entries have their own connections, so that they do not wait behind shards."""
 
     @property
     def node_id(self) -> NodeId:
@@ -135,7 +136,8 @@ class Peer:
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> Awaitable[BulkResponse]:
         """Send a request over a bulk connection. Use this instead of `call` if the request or its response is large."""
-        return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
+        pool = self._control_bulk if method in CONTROL_METHODS else self._bulk
+        return pool.exchange(method, body, payload, deadline_s=deadline_s)
 
     def on_incoming(self) -> None:
         """Record that the peer has connected to this node. The peer is evidently up, so stop waiting to redial it."""
@@ -166,8 +168,8 @@ class Peer:
     async def keep(self) -> None:
         """Keep the RPC connection to the peer open, redialing after failures, until `drop` is called or the task is cancelled."""
         pause_s = _PAUSE_FIRST_S
-        if self.tried.is_set():  # This is a restart, and the last run has closed the pool.
-            self._bulk = self._new_pool()
+        if self.tried.is_set():  # This is a restart, and the last run has closed the pools.
+            self._bulk, self._control_bulk = self._new_pool(), self._new_pool()
         try:
             while not self._is_dropped:
                 self._redial.clear()
@@ -187,7 +189,7 @@ class Peer:
                 pause_s = min(max(2 * pause_s, _PAUSE_FIRST_S), _PAUSE_MAX_S)
         finally:
             self.tried.set()
-            await self._bulk.close()
+            await asyncio.gather(self._bulk.close(), self._control_bulk.close())
 
     async def _pause(self, pause_s: float) -> None:
         """Sleep before redialing, but wake early if the peer connects to this node."""

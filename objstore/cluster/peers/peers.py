@@ -18,6 +18,7 @@ from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.liveness import LivenessMonitor
 from objstore.cluster.peers.local_node import LocalNode
+from objstore.cluster.peers.payload_budget import PayloadBudget
 from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
 from objstore.cluster.peers.roster import DiscoveryReport, Roster
 from objstore.rpc.method import Method
@@ -55,7 +56,7 @@ class Peers:
         """The list of nodes that belong to the cluster. Call `refresh` after changing it."""
         self.router = Router()
         """The registry of the RPC methods that other nodes and the command line can call on this node."""
-        self.router.register(BEAT, self._beat)
+        self.router.register_immediate(BEAT, self._beat)
         self.router.register(VIEWS, self._views)
         self.router.register(DISCOVER, self._report)
         self.watch = LivenessMonitor(local.clock, detector)
@@ -72,6 +73,7 @@ class Peers:
         """The IDs of the nodes that `cluster recover` declared permanently lost. If one sends a request, it is disconnected."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
         """A callback that returns the handshakes of the nodes that have an RPC connection to this node."""
+        self.payload_budget = PayloadBudget()
         self._allocate = take
         self._listening = listening
         self._tasks = TaskScope("peers_ended")
@@ -85,7 +87,7 @@ class Peers:
     async def __aenter__(self) -> Self:
         for listening in self._listening:
             self._stack.callback(listening.close)
-        service = BulkService(self.local, self.router, self._allocate)
+        service = BulkService(self.local, self.router, self._allocate, self.payload_budget)
         self._stack.push_async_callback(service.close)
         listener = PeerListener(self._listening, self.local, self.router, service.take)
         listener.on_call, self.callers = self._on_incoming, listener.callers
@@ -165,7 +167,7 @@ class Peers:
             if peer.address == handshake.address:
                 peer.on_incoming()
 
-    async def _beat(self, _request: None) -> Beat:
+    def _beat(self, _request: None) -> Beat:
         return Beat(self.local.clock.now(), self.control_position())
 
     async def _report(self, _request: None) -> DiscoveryReport:

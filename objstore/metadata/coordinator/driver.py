@@ -42,6 +42,7 @@ A timeout is needed because etcd may drop a write without a response while it el
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
+_TIMEOUT_TICK_S: Final = 0.1
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
 """How many times a failing coordinator task is retried after a short delay, before it falls back to its normal interval."""
@@ -201,6 +202,22 @@ class CoordinatorDriver:
 
 
 async def _within(timeout_s: float | None, work: Callable[[], Awaitable[None]]) -> None:
-    """Run `work` with a timeout. Avoids `asyncio.wait_for`, which can lose a cancellation and block shutdown on Python < 3.12."""
-    async with asyncio.timeout(timeout_s):
-        await work()
+    """Run `work` with a timeout that is counted in ticks of the event loop, so that a saturated node does not blame etcd."""
+    if timeout_s is None:
+        return await work()
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
+
+    def tick(left: int) -> None:
+        nonlocal timer
+        if left > 1:
+            timer = loop.call_later(_TIMEOUT_TICK_S, tick, left - 1)
+        else:
+            timeout.reschedule(loop.time())
+
+    timer = loop.call_later(_TIMEOUT_TICK_S, tick, round(timeout_s / _TIMEOUT_TICK_S))
+    try:
+        async with asyncio.timeout(None) as timeout:
+            return await work()
+    finally:
+        timer.cancel()

@@ -37,13 +37,13 @@ REJECTED_S: Final = 3.0
 _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
 _Transfers = Mapping[PartitionId, ReplicaId]
 
-REPORT: Final = Method[NodeReport, _Transfers]("steward.report", 1.0)
+REPORT: Final = Method[NodeReport, _Transfers]("steward.report", 1.0, is_control=True)
 """The RPC that sends a `NodeReport` to the coordinator. It returns the leadership transfers that the sender must prepare."""
-RELAY: Final = Method[NodeReport, _Transfers]("steward.relay", 1.0)
+RELAY: Final = Method[NodeReport, _Transfers]("steward.relay", 1.0, is_control=True)
 """The RPC that asks a peer to forward a `NodeReport` to the coordinator. It returns the coordinator's response."""
-DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG)
+DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG, is_control=True)
 """The RPC that asks a peer whether it considers the node with a given ID down."""
-REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
+REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0, is_control=True)
 """The RPC that tells a peer which replicas are back online, so that the partition leaders on that peer bring them up to date."""
 
 
@@ -83,7 +83,7 @@ class Coordination:
         )
 
     def register(self, router: Router) -> None:
-        router.register(REPORT, self._receive_report)
+        router.register_immediate(REPORT, self._receive_report)
         router.register(RELAY, self._deliver)
         router.register(DOWN, self._considers_down)
         router.register(REJOINED, self._rejoined)
@@ -169,7 +169,7 @@ class Coordination:
             raise Unavailable("the coordinator cannot be reached")
         return await REPORT.call(peer, report)
 
-    async def _receive_report(self, report: NodeReport) -> _Transfers:
+    def _receive_report(self, report: NodeReport) -> _Transfers:
         return self.driver.record_report(report)
 
     def _reachable(self) -> list[RemoteNode]:

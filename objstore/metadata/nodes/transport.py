@@ -47,7 +47,9 @@ _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
 """The encoder of consensus messages. Its hook handles log entry payloads, which are a subclass of `bytes`."""
 _BATCH: Final = Codec[_Batch](_ENCODER.encode, msgspec.msgpack.Decoder(_Batch).decode)
 
-DELIVER: Final = SizedMethod[_Batch, None]("replicas.deliver", 10.0, request=_BATCH)
+DELIVER: Final = SizedMethod[_Batch, None](
+    "replicas.deliver", 10.0, request=_BATCH, is_control=True
+)
 
 
 class NodeTransport(LocalTransport):

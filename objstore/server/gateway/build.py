@@ -34,7 +34,7 @@ from objstore.iam.directory import Directory
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.sealing import Sealer
 from objstore.iam.sessions import Sessions
-from objstore.machine import ThreadPool
+from objstore.machine import ThreadPool, lower_thread_priority
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
@@ -179,7 +179,7 @@ class Gateway(Struct, frozen=True):
 def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     """Build a gateway; its threads end with the block."""
     settings = parts.settings
-    hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
+    hash_pool = ThreadPool(_HASH_THREADS, "hash", lower_thread_priority)
     gate = FeatureGate(parts.control)
     registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
     directory = _directory(parts)

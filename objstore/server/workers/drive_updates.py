@@ -45,7 +45,9 @@ class FailedDrive(msgspec.Struct, frozen=True, array_like=True):
 
 GET_DIRECTORIES: Final = Method[None, list[PublishedDirectory]]("worker.sites", 20.0)
 """Called by a worker that starts."""
-SET_DIRECTORIES: Final = Method[list[PublishedDirectory], bool]("worker.sites", 5.0)
+SET_DIRECTORIES: Final = Method[list[PublishedDirectory], bool](
+    "worker.sites", 5.0, is_control=True
+)
 """Called by the main process: see `FollowedDirectories.take`."""
 DRIVE_FAILED: Final = Method[FailedDrive, None]("worker.drive-failed", 10.0)
 

@@ -13,6 +13,7 @@ from objstore.cluster.peers.credentials import Credentials, credentials_of
 from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.local_node import LocalNode
+from objstore.cluster.peers.payload_budget import PayloadBudget
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.instant import Instant
 from objstore.rpc.router import Router
@@ -73,10 +74,12 @@ def open_door(
 
 
 @asynccontextmanager
-async def listening(local: LocalNode, router: Router) -> AsyncIterator[tuple[str, PeerListener]]:
+async def listening(
+    local: LocalNode, router: Router, budget: PayloadBudget | None = None
+) -> AsyncIterator[tuple[str, PeerListener]]:
     """Serve a router on a free port. Yields the address and the listener."""
     bound = socket.create_server(("127.0.0.1", 0))
-    service = BulkService(local, router)
+    service = BulkService(local, router, budget=budget)
     listener = PeerListener([bound], local, router, service.take)
     serving = asyncio.get_running_loop().create_task(listener.run())
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+from contextlib import suppress
 
 import msgspec
 import pytest
@@ -85,6 +86,32 @@ def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
         await asyncio.sleep(10)
         await isolated.leases.lease.wait(lambda: None)
         assert (isolated.values()[KEY], isolated.leases.problem()) == (b"still private", "")
+
+    play(tmp_path, scenario)
+
+
+def test_renewals_that_arrive_expired_still_serve_requests_with_every_earlier_change(tmp_path):
+    async def scenario(cluster, first, _second, slow):
+        slow.route.is_cut, slow.delay_s = True, 1.5 * LEASE_S
+        await asyncio.sleep(10)
+        for value in (b"1", b"2", b"3"):
+            await change(cluster, first, value)
+            assert not serves(slow)
+            await slow.leases.lease.wait(lambda: None)
+            assert slow.values()[KEY] == value
+
+    play(tmp_path, scenario)
+
+
+def test_a_lost_lease_is_blamed_on_the_network_only_without_connections(tmp_path):
+    async def scenario(_cluster, first, *others):
+        first.route.is_cut, first.delay_s = True, 60
+        await asyncio.sleep(10)
+        assert "CPU load" in first.leases.problem()
+        assert "network" not in first.leases.problem()
+        for node in others:
+            await node.stop()
+        assert "network" in first.leases.problem()
 
     play(tmp_path, scenario)
 
@@ -272,6 +299,7 @@ def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):
                 node = rng.choice(minority)
                 node.route.is_cut = rng.random() < 0.6
                 node.cut_from = {other for other in nodes if rng.random() < 0.6}
+                node.delay_s = rng.choice([0, 0, rng.uniform(0, 2 * LEASE_S)])
                 await asyncio.sleep(rng.uniform(0, 3))
 
         async def read():
@@ -280,10 +308,18 @@ def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):
                     assert int((await node.mirror.list(KEY))[0].value) >= acknowledged[0]
                 await asyncio.sleep(0.1)
 
+        async def request():
+            while True:
+                node, oldest = rng.choice(minority), acknowledged[0]
+                with suppress(Unavailable):
+                    await node.leases.lease.wait(lambda: None)
+                    assert int((await node.mirror.list(KEY))[0].value) >= oldest
+                await asyncio.sleep(0.1)
+
         for node in nodes:
             node.slew(1 - SLEW if node in minority else 1 + SLEW)
         await change(cluster, nodes[0], b"0")
-        async with background(disturb, read):
+        async with background(disturb, read, request):
             for number in range(1, 20):
                 writer = rng.choice(nodes[: -len(minority)])
                 assert await change(cluster, writer, b"%d" % number) < 2 * LEASE_S

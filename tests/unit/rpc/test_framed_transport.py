@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from objstore.cluster.peers.peer import BEAT
 from objstore.model.errors import (
     InvariantError,
     NoSuchUpload,
@@ -21,6 +22,7 @@ from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from tests.kit.fakes.framed_server import FramedServer
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
+from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 LONG_S = 600.0
 USUAL = TransportLimits()
@@ -240,6 +242,51 @@ def test_too_many_callers_are_told_to_slow_down(tmp_path) -> None:
             assert await connection.call("m", deadline_s=LONG_S) == b"m"
 
     asyncio.run(scenario())
+
+
+def test_a_heartbeat_is_served_while_client_requests_fill_the_connection(tmp_path) -> None:
+    async def scenario():
+        gate, limits = Gate(), TransportLimits(requests_max=16)
+
+        async def handle(method, body):
+            return b"alive" if method == BEAT.name else await gate(method, body)
+
+        async with (
+            served(tmp_path, handle, limits=limits) as path,
+            connected(path, limits=limits) as connection,
+        ):
+            calls = (connection.call("m", deadline_s=LONG_S) for _ in range(20))
+            waiting = asyncio.gather(*calls, return_exceptions=True)
+            await gate.began.get()
+            assert await connection.call(BEAT.name, deadline_s=LONG_S) == b"alive"
+            gate.open.set()
+            assert (await waiting).count(b"m") == 15
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("method", "is_responding", "timeout_s"),
+    [(BEAT.name, True, 4), (BEAT.name, False, 1), ("m", True, 1)],
+)
+def test_a_control_call_waits_longer_only_for_a_peer_that_responds(
+    tmp_path, method, is_responding, timeout_s
+) -> None:
+    async def scenario():
+        gate, loop = Gate(), asyncio.get_running_loop()
+
+        async def handle(name, body):
+            return b"" if name == "other" else await gate(name, body)
+
+        async with served(tmp_path, handle) as path, connected(path) as connection:
+            call, started_s = loop.create_task(connection.call(method, deadline_s=1)), loop.time()
+            while not (await asyncio.wait([call], timeout=0.1))[0]:
+                if is_responding:
+                    await connection.call("other", deadline_s=LONG_S)
+            assert isinstance(call.exception(), Unavailable)
+            assert loop.time() - started_s == pytest.approx(timeout_s, abs=0.2)
+
+    run_in_virtual_time(scenario())
 
 
 def test_a_lost_stream_is_an_unknown_outcome_for_all_who_wait(tmp_path) -> None:

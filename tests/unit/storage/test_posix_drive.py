@@ -6,6 +6,7 @@ import asyncio
 import errno
 import fcntl
 import gc
+import itertools
 import os
 import subprocess
 import sys
@@ -124,6 +125,30 @@ class HangingSystem(System):
         self.reached.set()
         assert self.released.wait(30)
         super().sync(fd)
+
+
+def test_a_read_that_is_queued_behind_moving_writes_is_no_stall(
+    open_drive, make_shard, monkeypatch
+):
+    drive, seconds = open_drive(), itertools.count()
+    shards = [make_shard(b"data", block=number) for number in range(40)]
+    monkeypatch.setattr("objstore.storage.posix_drive.monotonic", lambda: next(seconds))
+    monkeypatch.setattr(ShardDirectory, "write", lambda *_: turns.acquire(timeout=30))
+    turns = threading.Semaphore(0)
+
+    async def scenario():
+        writes = [asyncio.get_running_loop().create_task(drive.write([shard])) for shard in shards]
+        read = asyncio.get_running_loop().create_task(drive.stat(shards[0].header.shard_id))
+        pending = set(writes)
+        for _ in range(20):
+            turns.release()
+            _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+        stalled_s = drive.stalled_s
+        turns.release(20)
+        await asyncio.gather(*writes, read, return_exceptions=True)
+        assert stalled_s <= 2
+
+    asyncio.run(scenario())
 
 
 def test_suspending_a_drive_fails_pending_and_new_calls_immediately(open_drive, make_shard):

@@ -11,9 +11,12 @@ import pytest
 
 from objstore.cluster.peers import bulk_pool
 from objstore.cluster.peers.bulk_pool import CONNECTIONS_MAX, BulkPool
+from objstore.cluster.peers.payload_budget import PayloadBudget
 from objstore.cluster.peers.sealed_payload import STEP_BYTES
 from objstore.model.errors import InvariantError, ShardMissing, SlowDown, Unavailable
-from tests.kit.fakes.peer_nodes import node, open_door, silent_address
+from objstore.rpc.method import BulkMethod
+from objstore.rpc.router import Router
+from tests.kit.fakes.peer_nodes import listening, node, open_door, silent_address
 
 LONG_S = 600.0
 
@@ -39,6 +42,31 @@ class Gate:
         self.began.put_nowait(body)
         await self.open.wait()
         return body, [payload]
+
+
+def test_a_node_that_has_used_its_share_of_memory_waits_and_blocks_no_other() -> None:
+    async def scenario():
+        gate, router = Gate(), Router()
+        router.register_bulk(BulkMethod[bytes, bytes]("write", LONG_S), gate, lambda _: 600)
+        async with (
+            listening(node("b"), router, PayloadBudget(1000)) as (address, _),
+            pool_to(address) as greedy,
+            pool_to(address, own=node("c")) as other,
+        ):
+            writes = [greedy.exchange("write", b"a", [b"1"], deadline_s=LONG_S) for _ in range(6)]
+            waiting = asyncio.gather(*writes)
+            assert await gate.began.get() == b"a"
+            last = asyncio.get_running_loop().create_task(
+                other.exchange("write", b"c", [b"2"], deadline_s=LONG_S)
+            )
+            assert await gate.began.get() == b"c"
+            assert gate.began.empty()
+            gate.open.set()
+            assert [bytes(one.payload) for one in (*await waiting, await last)] == [b"1"] * 6 + [
+                b"2"
+            ]
+
+    asyncio.run(scenario())
 
 
 def test_response_payloads_arrive_intact_in_buffers_that_the_caller_allocates() -> None:
