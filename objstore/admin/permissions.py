@@ -26,6 +26,7 @@ _MENU: Final = (
     *("objstore:ExplainObject", "objstore:PutBucketQuota", "objstore:ChangeCluster"),
     *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
     *("objstore:ListTargets", "objstore:ManageTargets", "objstore:ListImports"),
+    *("objstore:GetLoad", "objstore:ListRateLimits", "objstore:ManageRateLimits"),
 )
 _OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
 """What no policy can give to others."""

@@ -119,9 +119,9 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": "serve status healthcheck version server minio install-minio",
+    "Run": "serve status top healthcheck version server minio install-minio",
     "Buckets": "bucket search share watch import lifecycle report target warehouse",
-    "Access": "user key policy access account ldap",
+    "Access": "user key policy access account ldap limit",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
     "Maintenance": "job drive scrub check locate capacity cluster bench",
 }
@@ -136,6 +136,7 @@ _LAZY_COMMANDS: Final = {
     **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
     **dict.fromkeys(("explain", "locate", "search", "share", "status"), "admin.api_commands"),
     **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
+    **dict.fromkeys(("limit", "top"), "admin.limits"),
     "account": "admin.buckets",
     "bench": "bench.command",
     "cluster": "cluster.commands",

@@ -12,6 +12,7 @@ import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -64,6 +65,7 @@ class Claims(msgspec.Struct, frozen=True, array_like=True):
         )
 
     @staticmethod
+    @lru_cache(maxsize=256)
     def unpacked(text: str) -> Claims:
         """Read the result of `packed`."""
         return msgspec.json.decode(zlib.decompress(base64.b64decode(text)), type=Claims)

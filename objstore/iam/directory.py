@@ -21,6 +21,7 @@ from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView, Write
 from objstore.iam.builtin_policies import READY_MADE
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_NAME_PREFIX, LdapView
+from objstore.iam.rate_limits import limits_in
 from objstore.iam.record_store import CODECS, Record, RecordStore
 from objstore.iam.records import (
     PREFIX,
@@ -42,6 +43,7 @@ from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Quota
+from objstore.model.rate_limits import RateLimit, Subject
 from objstore.policy.caller import (
     Caller,
     Temporary,
@@ -114,6 +116,8 @@ class Directory(RecordStore):
         """Returns the secret of an access key from the settings."""
         self.now: Callable[[], Instant] = lambda: _NEVER
         """The clock by which service accounts expire."""
+        self.on_rate_limit: Callable[[Subject, RateLimit | None], None] = lambda *_: None
+        """Called for each limit that is loaded, changed or removed."""
 
     # --- lookups in memory
 
@@ -311,6 +315,13 @@ class Directory(RecordStore):
         """Return how much the buckets of an account may hold together; None for no limit."""
         return self._quotas.get(account)
 
+    def limits(self) -> Iterator[tuple[CanonicalId, Subject, RateLimit]]:
+        """Yield each rate limit of a principal, with its account."""
+        for key, record in self._records.items():
+            account, kind = kind_of(key)
+            for subject, limit in limits_in(account, kind, record).items():
+                yield account, subject, limit
+
     def account_name(self, account: str) -> str:
         """Return the name of an account that was created at run time, or an empty string."""
         return self._names.get(account, "")
@@ -372,9 +383,10 @@ class Directory(RecordStore):
         if kind is Kind.ACCOUNT:
             self._quotas.pop(account, None)
             self._names.pop(account, None)
-        if change.value is None:
+        record: Record | None = None if change.value is None else CODECS[kind].decode(change.value)
+        self._publish_limits(limits_in(account, kind, before), limits_in(account, kind, record))
+        if record is None:
             return
-        record: Record = CODECS[kind].decode(change.value)
         self._records[change.key] = record
         self.ldap.add(record)
         if isinstance(record, Entity):
@@ -386,6 +398,10 @@ class Directory(RecordStore):
         if isinstance(record, _KeyRecord):
             for key in record.keys:
                 self._index_key(_Holder(account, record, key))
+
+    def _publish_limits(self, old: dict[Subject, RateLimit], new: dict[Subject, RateLimit]) -> None:
+        for subject in old | new:
+            self.on_rate_limit(subject, new.get(subject))
 
     def _index_key(self, holder: _Holder) -> None:
         """Index a key. If concurrent requests chose the same ID for different owners, the earlier key wins."""

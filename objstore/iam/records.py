@@ -15,6 +15,7 @@ import msgspec
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId, ObjectKey
 from objstore.model.objects import Quota, Tags
+from objstore.model.rate_limits import RateLimit
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
@@ -100,6 +101,7 @@ class Entity(msgspec.Struct, frozen=True, array_like=True):
     """The users and roles that `trust` names, with their IDs at the time it was stored."""
     is_disabled: bool = False
     """Of a group: its policies do not apply to its members."""
+    rate_limit: RateLimit | None = None
 
     @property
     def has_active_key(self) -> bool:
@@ -146,6 +148,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     """The limit for all of its buckets together."""
     is_of_settings: bool = False
     """Whether its keys stop working when the account is removed from the settings."""
+    rate_limit: RateLimit | None = None
+    """The limit for all of its principals together."""
 
 
 class Provider(msgspec.Struct, frozen=True, array_like=True):
@@ -162,6 +166,8 @@ class Provider(msgspec.Struct, frozen=True, array_like=True):
     tags: Tags = ()
     client_versions: tuple[tuple[str, str], ...] = ()
     """A random ID for each client ID that was added later, so that adding one again does not revive its sessions."""
+    rate_limits: tuple[tuple[str, RateLimit], ...] = ()
+    """The limits of its users, by the claim `sub`."""
 
 
 class Share(msgspec.Struct, frozen=True, array_like=True):
@@ -231,6 +237,7 @@ class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):
     """The groups that list only a name that may be another person's. They can deny access, but never grant it."""
     other_names: tuple[str, ...] = ()
     """The entry's sign-in names besides `username`. In policies, they too can only deny."""
+    rate_limit: RateLimit | None = None
 
 
 class LdapMapping(msgspec.Struct, frozen=True, array_like=True):

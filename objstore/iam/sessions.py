@@ -22,11 +22,14 @@ from objstore.iam.anchors import anchor, is_intact
 from objstore.iam.claims import Claims
 from objstore.iam.directory import Directory, compiled_policy
 from objstore.iam.errors import PackedPolicyTooLarge
+from objstore.iam.rate_limits import oidc_user_name
+from objstore.iam.records import account_id_of
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
+from objstore.model.rate_limits import Subject
 from objstore.model.snapshots import PINNED_ACTIONS, Pin
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
 
@@ -190,7 +193,21 @@ class Sessions:
                 return None
         if session.role_id and self._directory.entity_with(session.role_id) is None:
             return None
-        return self._directory.role_caller(session.account, session.role, session.name)
+        role = self._directory.role_caller(session.account, session.role, session.name)
+        if role is None or not (user := self._assumed_by(session)):
+            return role
+        return dataclasses.replace(role, tenant=f"{user}\n{role.tenant}")
+
+    def _assumed_by(self, session: Session) -> str:
+        """Return the user who assumed a role, whose rate limits still apply. It is empty for the keys of an account."""
+        if session.claims:
+            sub = Claims.unpacked(session.claims).values.get("sub", ("",))[0]
+            name = oidc_user_name(session.provider.partition("/")[2], sub)
+            return str(Subject(account_id_of(session.account), "oidc-user", name))
+        kind, _, name = session.anchors[0].split(" ", 2) if session.anchors else ("", "", "")
+        user = self._directory.caller_of(name) if kind == "key" else None
+        user = self._directory.ldap.caller(name) if kind == "ldap" else user
+        return "" if user is None or user.principal.is_account else user.tenant
 
     def _tag(self, random: str) -> str:
         return _letters(self._sealer.derive(f"{_PREFIX}{random}").encode())[:_TAG_LETTERS]

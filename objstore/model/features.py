@@ -35,6 +35,7 @@ __all__ = [
     "OUTBOUND_TARGETS",
     "PACKED_RECORDS",
     "POINT_IN_TIME_RESTORE",
+    "RATE_LIMITS",
     "REPLICATION_TRACKING",
     "SHARED_CHARGES",
     "SNAPSHOTS",
@@ -187,7 +188,17 @@ ICEBERG_VIEWS: Final = Feature("Iceberg views", 4, ())
 DRIVE_TOLERANCE: Final = Feature("a tolerance of two drives", 5, ("_RingRecord.drive_tolerance",))
 """Older releases would return to three catalog replicas, and rewrite small objects with less parity."""
 
+RATE_LIMITS: Final = Feature(
+    "rate limits",
+    5,
+    (
+        *("BucketRecord.rate_limit", "Entity.rate_limit", "Account.rate_limit"),
+        *("LdapIdentity.rate_limit", "Provider.rate_limits"),
+    ),
+)
+
 FEATURES: Final = (
+    RATE_LIMITS,
     DRIVE_TOLERANCE,
     ICEBERG_VIEWS,
     TABLE_ROLLBACKS,

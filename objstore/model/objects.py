@@ -35,6 +35,7 @@ from objstore.model.names import (
     VersionId,
 )
 from objstore.model.object_lock import ObjectLock
+from objstore.model.rate_limits import RateLimit
 
 __all__ = [
     "MARK",
@@ -464,6 +465,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     """Set before the bucket's first snapshot, and never cleared. Jobs skip the other buckets."""
     snapshot: int = 0
     """If set, catalog reads with this record see that snapshot instead of the live bucket. It is never stored."""
+    rate_limit: RateLimit | None = None
 
     def has_configuration(self, subresource: str) -> bool:
         """Return whether a separately stored configuration is set."""

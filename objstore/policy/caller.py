@@ -63,7 +63,7 @@ class Caller:
     pin: Pin | None = None
     """The only bucket that the caller can access, and the snapshot of it that the caller reads; None without such a limit."""
     tenant: str = ""
-    """`ACCOUNT_ID/KIND/NAME` of the user, role or account behind the credentials; empty for an anonymous caller."""
+    """The user, role or account behind the credentials (`objstore.policy.tenants`); empty for an anonymous caller."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(

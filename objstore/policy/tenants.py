@@ -1,12 +1,21 @@
-"""Tenants: the parties among which the server is shared, and to which rate limits apply."""
+"""Tenants: the parties among which the server is shared.
+
+A tenant is the text of a `Subject`. For a role that a user has assumed, it has two lines: the user, and the role.
+"""
 
 from __future__ import annotations
 
+from objstore.model.rate_limits import Subject
 from objstore.policy.caller import Caller
 
-__all__ = ["tenant_of"]
+__all__ = ["subjects_of", "tenant_of"]
 
 
 def tenant_of(caller: Caller, bucket_name: str) -> str:
     """Return the tenant of a request. Anonymous requests count toward their bucket."""
     return caller.tenant or f"/anonymous/{bucket_name}"
+
+
+def subjects_of(tenant: str) -> list[Subject]:
+    """Return the principals behind a tenant, the user first. The name of an OIDC user can contain newlines."""
+    return [Subject.parse(line) for line in tenant.rsplit("\n", 1)]

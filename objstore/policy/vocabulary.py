@@ -99,8 +99,9 @@ _STS_ACTIONS: Final = actions_named(
 _OWN_ACTIONS: Final = actions_named(
     "objstore",
     """
-    ChangeCluster CreateMasterKey ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics ListImports
-    ListMasterKeys ListTargets ManageChangeFeed ManageTargets PutBucketQuota ReportImport RotateMasterKey VerifyReplication
+    ChangeCluster CreateMasterKey ExplainObject GetActivity GetBucketQuota GetCluster GetLoad GetMetrics ListImports
+    ListMasterKeys ListRateLimits ListTargets ManageChangeFeed ManageRateLimits ManageTargets PutBucketQuota ReportImport
+    RotateMasterKey VerifyReplication
     """,
 ) | actions_named(
     "iam",

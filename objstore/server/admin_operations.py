@@ -12,16 +12,18 @@ from objstore.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.admin.history import history_operation
 from objstore.admin.imports import import_operations
 from objstore.admin.ldap import LdapApi
+from objstore.admin.load import load_operation
 from objstore.admin.master_keys import MasterKeysApi
 from objstore.admin.operation import Operation
+from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
 from objstore.admin.store import StoreView
 from objstore.admin.targets import TargetsApi
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History
-from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
+from objstore.server.client_load import NodeLoad
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
 from objstore.service.failed_events import FailedEvents
@@ -33,10 +35,10 @@ __all__ = ["store_operations"]
 def store_operations(
     backend: Backend,
     path: RequestPath,
-    readiness: Readiness,
     activity: JobActivity,
     history: History,
     guard: ClockGuard,
+    load: NodeLoad,
 ) -> Iterator[Operation]:
     store = StoreView(
         directories=backend.directories,
@@ -44,7 +46,7 @@ def store_operations(
         drives=backend.drives,
         rings=backend.rings,
         is_reduced=backend.settings.s3.is_reduced,
-        readiness=readiness,
+        readiness=path.readiness,
         control=backend.control,
     )
     yield from store.operations()
@@ -83,4 +85,7 @@ def store_operations(
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
+    names = path.gateway.directory, path.gateway.identities, path.gateway.registry
+    yield from RateLimitsApi(*names).operations()
+    yield load_operation(load.usage, *names)
     yield from backend.admin_operations()

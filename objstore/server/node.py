@@ -44,6 +44,7 @@ from objstore.observability.metrics import Gauge, Metrics
 from objstore.replication.coding import block_bytes_max
 from objstore.s3.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
+from objstore.server.client_load import NodeLoad
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
 from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
@@ -132,6 +133,7 @@ async def open_node(
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         await _propagate_changes(process, backend, path, workers)
         backend.serve_peers(path)
+        load = _node_load(backend, path, workers)
         gather = None if workers is None else workers.gather
         history = _history(process, backend, gather)
         pauses = await _open_pauses(process, backend)
@@ -148,7 +150,7 @@ async def open_node(
 
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(
-            _make_console, backend, path, app, readiness, activity, history, guard, scrub, pauses
+            _make_console, backend, path, app, activity, history, guard, scrub, pauses, load
         )
         readiness.become_ready()
         yield Node(
@@ -358,6 +360,15 @@ async def _propagate_changes(
         process.readiness.add_check("lease", leases.problem)
 
 
+def _node_load(backend: Backend, path: RequestPath, workers: WorkerGroup | None) -> NodeLoad:
+    load = NodeLoad(path.gateway.accounts)
+    if workers is not None:
+        load.serve_workers(workers.router, workers.serving)
+    if backend.peers is not None:
+        load.serve_peers(backend.peers.router, backend.peers.address, backend.peers.others)
+    return load
+
+
 def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:
     peers = () if backend.peers is None else backend.peers.others
     activity = JobActivity(runner, peers, lambda: backend.replica_statistics().unaligned)
@@ -388,19 +399,19 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     backend: Backend,
     path: RequestPath,
     app: NodeApp,
-    readiness: Readiness,
     activity: JobActivity,
     history: History,
     guard: ClockGuard,
     scrub: Scrub,
     pauses: Pauses,
+    load: NodeLoad,
 ) -> ConsoleApps:
     from objstore.admin.activity import resume_operation
     from objstore.admin.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
-    operations = list(store_operations(backend, path, readiness, activity, history, guard))
+    operations = list(store_operations(backend, path, activity, history, guard, load))
     operations += [*ScrubView(scrub).operations(), resume_operation(pauses)]
     apps = mount_console(path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap

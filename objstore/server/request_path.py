@@ -30,6 +30,7 @@ from objstore.observability.metrics import Gauge, Metrics
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
+from objstore.server.client_load import follow_limits
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
 from objstore.service.access_log import AccessLogBuffer
 from objstore.service.delivery import Delivery
@@ -172,6 +173,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         gateway.pipeline.require_current = stores.control.require_current
     gateway.pipeline.lease = stores.lease
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
+    await process.start(*follow_limits(gateway.accounts, gateway.directory, gateway.registry))
     await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()
     if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:

@@ -94,6 +94,8 @@ class BucketRegistry:
         self._owned = ControlCache[Sequence[BucketRecord]](control)
         self._names: dict[BucketId, str] = {}
         """Never stale: a bucket keeps its name, and no ID is reused."""
+        self.on_load: Callable[[str, BucketRecord], None] = lambda *_: None
+        """Called with each record that `find` reads from the control store."""
 
     async def find(self, name: str) -> BucketRecord | None:
         """Return the record of a bucket, or None. A cache hit does not suspend."""
@@ -101,6 +103,7 @@ class BucketRegistry:
         record = records.get(name)
         if record is None and (item := await self._control.get(BUCKETS + name)) is not None:
             record = records[name] = _CODEC.decode(item.value)
+            self.on_load(name, record)
         return record
 
     async def find_by_id(self, bucket_id: BucketId) -> BucketRecord | None:

@@ -41,6 +41,8 @@ RECOVERY = RECOVERED | {
     "lost_nodes": ["b:1"],
     "obstacle": "",
 }
+DEMANDS = {("/bucket/b", "bytes_per_s"): [2.5, 1.5, 0.5, 2]}
+USAGE = {"total": [2.5, 9.5, 0.5, 0.25, 1.5], "subjects": {"1/user/a": [1.5, 4.5, 0.5, 0.25, 1.5]}}
 ROW_ADDRESS = {"drive": "d", "partition": 7, "position": [b"bucket", 3, [b"key", -5]]}
 SLICE_REQUEST = {"drive": "d", "partition": 7, "after": [b"", 0, []]}
 ROW_COPY = {"applied": 9, "is_damaged": False, "columns": {"size": 1}, "inline": b"x"}
@@ -232,6 +234,10 @@ ADDED = {
         [pack(["n", ["r"], {0: 1}, {}, ["m"], {}, {}, 1, [2], 3])],
         [pack({0: "r"})],
     ),
+    "worker.demand": (Method, [pack({"sender": "w", "demands": DEMANDS})], [pack(DEMANDS)]),
+    "load.demand": (Method, [pack({"sender": "a:1", "demands": DEMANDS})], [b""]),
+    "owner.usage": (Method, [b""], [pack(USAGE)]),
+    "load.usage": (Method, [b""], [pack(USAGE)]),
     "clock.cluster": (Method, [b""], [pack([5, 6, True])]),
     "replicas.unstage": (BulkMethod, [pack(["r", 7, ["s", 1]])], [b"\x01", b""]),
     "control.lease": (Method, [pack("n")], [pack([0, 0, 7, 0])]),

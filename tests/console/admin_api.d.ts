@@ -417,6 +417,27 @@ declare namespace Api {
     size: number;
     due: string;
   };
+  type LimitChange = {
+    kind: "account" | "bucket" | "ldap-user" | "oidc-user" | "role" | "user";
+    name: string;
+    account?: string;
+    requests_per_s?: number | null;
+    bytes_per_s?: number | null;
+  };
+  type LimitSubject = {
+    kind: "account" | "bucket" | "ldap-user" | "oidc-user" | "role" | "user";
+    name: string;
+    account?: string;
+  };
+  type Load = {
+    window_s: number;
+    tenants: Array<SubjectLoad>;
+    buckets: Array<SubjectLoad>;
+    silent: Array<string>;
+  };
+  type LoadQuery = {
+    limit?: number;
+  };
   type LogConsumer = {
     name: string;
     backlog: number;
@@ -635,6 +656,9 @@ declare namespace Api {
     actions: Array<string>;
     resources: Array<string>;
     is_limited: boolean;
+  };
+  type RateLimits = {
+    limits: Array<SubjectLimit>;
   };
   type ReplicaDifference = {
     key: string;
@@ -863,6 +887,23 @@ declare namespace Api {
   };
   type SnapshotSchedules = {
     schedules: Array<SnapshotSchedule>;
+  };
+  type SubjectLimit = {
+    kind: "account" | "bucket" | "ldap-user" | "oidc-user" | "role" | "user";
+    name: string;
+    account: string;
+    requests_per_s: number | null;
+    bytes_per_s: number | null;
+  };
+  type SubjectLoad = {
+    kind: string;
+    name: string;
+    account: string;
+    requests_per_s: number;
+    bytes_per_s: number;
+    time_percent: number;
+    wait_ms: number;
+    rejected_per_s: number;
   };
   type TableColumn = {
     id: number;

@@ -32,6 +32,7 @@ PLACES = (
     "tables",
     "settings/BUCKET?tab=snapshots",
     "imports",
+    "load",
     "snapshots",
     "settings/BUCKET?tab=restore",
 )

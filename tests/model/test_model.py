@@ -19,6 +19,7 @@ from tests.model.rules.locks import Locks
 from tests.model.rules.merge import Merge
 from tests.model.rules.objects import Objects
 from tests.model.rules.policies import Policies
+from tests.model.rules.rate_limits import RateLimits
 from tests.model.rules.rename import Rename
 from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
@@ -36,6 +37,7 @@ REQUESTS = [
     Merge,
     Lifecycle,
     Limits,
+    RateLimits,
     Rename,
     Policies,
     Encryption,

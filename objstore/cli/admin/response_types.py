@@ -18,7 +18,9 @@ from objstore.admin.history import History
 from objstore.admin.imports import ImportList
 from objstore.admin.ldap import LdapPolicyChanged, LdapPolicyList, LdapTestResult
 from objstore.admin.lifecycle import LifecyclePreview
+from objstore.admin.load import Load, SubjectLoad
 from objstore.admin.master_keys import MasterKey, MasterKeys
+from objstore.admin.rate_limits import RateLimits, SubjectLimit
 from objstore.admin.reports import AccessLogStatus, InventoryStatus, InventoryStatuses
 from objstore.admin.restores import DeletedKeys, Restore, RestoreWindowStatus
 from objstore.admin.scrub import ScrubPass, ScrubStatus, UnrecoverableObject, UnrecoverablePage

@@ -44,6 +44,7 @@ const PAGES = {
   imports: () => import("./pages/imports.js"),
   tables: () => import("./pages/tables.js"),
   metrics: () => import("./pages/metrics.js"),
+  load: () => import("./pages/load.js"),
   transfers: () => import("./pages/transfers.js"),
 };
 
@@ -56,6 +57,7 @@ const MENU = {
   run: [
     { page: "overview", icon: "home", text: "nav.overview" },
     { page: "metrics", icon: "metrics", text: "nav.metrics", action: "objstore:GetMetrics" },
+    { page: "load", icon: "sort", text: "nav.load", action: "objstore:GetLoad" },
   ],
   buckets: [
     { page: "buckets", icon: "bucket", text: "nav.buckets", also: ["browse", "object", "settings"] },

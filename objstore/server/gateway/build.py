@@ -43,6 +43,7 @@ from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.scheduling.accounts import Accounts
 from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
 from objstore.server.gateway.query_actions import Actions, open_ldap, query_actions
@@ -105,6 +106,7 @@ class Gateway(Struct, frozen=True):
     parts: GatewayParts
     instruments: Instruments
     ldap: LdapAccess
+    accounts: Accounts
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""
@@ -242,6 +244,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             parts,
             instruments,
             ldap,
+            Accounts(),
         )
 
 

@@ -32,6 +32,7 @@ from objstore.observability.metrics import Metrics, ProcessCounts
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
+from objstore.server.client_load import report_to_main
 from objstore.server.http.certificate_watch import reload_certificate
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
@@ -152,6 +153,7 @@ async def _open(
     )
     gateway = path.gateway
     gather_from_main(router, gateway.refused, context.main)
+    report_to_main(router, gateway.accounts, context.main, context.name)
     propagate_through_main(router, path, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)

@@ -21,6 +21,7 @@ READING_COMMANDS = [
     "master-key list",
     "scrub status",
     "user list",
+    "limit list",
 ]
 
 

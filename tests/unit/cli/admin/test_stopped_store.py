@@ -44,6 +44,7 @@ READING = [
     *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
     *("snapshot schedule list box", "snapshot restore box first --dry-run"),
     *("ldap list", "ldap test", "policy show readonly"),
+    *("limit list", "top"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
@@ -57,6 +58,7 @@ EXIT_CODES = {
     "replication verify": 2,
 }
 CHANGING = {
+    *("limit set", "limit remove"),
     *("warehouse add", "warehouse remove"),
     *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
     *("bucket remove", "key add", "key remove", "master-key add", "master-key protect"),

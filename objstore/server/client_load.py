@@ -1,0 +1,135 @@
+"""Client load across processes and nodes: the exchange of demands for rate limits, and the collection of usage.
+
+Each process that uses a limit reports its demand to the main process, which sends the sum of its node to all peers. No node
+waits for another. The demand of a silent process or node expires, and the others then divide its share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from objstore.iam.directory import Directory
+from objstore.model.objects import BucketRecord
+from objstore.model.rate_limits import Subject
+from objstore.rpc.client import Client, RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
+from objstore.scheduling.accounts import Accounts, Demands
+from objstore.scheduling.limits import Demand
+from objstore.scheduling.usage import UsageReport
+from objstore.service.registry import BucketRegistry
+from objstore.tasks import Loop, gather
+
+__all__ = ["NodeLoad", "follow_limits", "report_to_main"]
+
+_EXPIRY_S: Final = 3.0
+_COLLECT_S: Final = 0.03
+"""The processes of a node report at the same moment, and one message to each peer covers them all."""
+
+
+class DemandReport(msgspec.Struct, frozen=True):
+    """The demands of one process or node, which replace its earlier ones."""
+
+    sender: str
+    demands: Demands
+
+
+WORKER_DEMAND: Final = Method[DemandReport, Demands]("worker.demand", 2.0)
+NODE_DEMAND: Final = Method[DemandReport, None]("load.demand", 2.0)
+WORKER_USAGE: Final = Method[None, UsageReport]("owner.usage", 2.0)
+NODE_USAGE: Final = Method[None, UsageReport]("load.usage", 3.0)
+
+
+def follow_limits(accounts: Accounts, directory: Directory, registry: BucketRegistry) -> list[Loop]:
+    """Pass the stored limits to a process's accounts, and return the loops that it must run."""
+
+    def on_bucket(name: str, record: BucketRecord | None) -> None:
+        accounts.set_limit(Subject("", "bucket", name), record.rate_limit if record else None)
+
+    async def reload_limit(name: str) -> None:
+        on_bucket(name, await registry.find(name))
+
+    directory.on_rate_limit, registry.on_load = accounts.set_limit, on_bucket
+    return [accounts.share_limits, partial(accounts.follow_buckets, reload_limit)]
+
+
+def report_to_main(router: Router, accounts: Accounts, main: Client, name: str) -> None:
+    """In a worker: exchange demands through the main process, and give it the usage."""
+    accounts.exchange = lambda demands: WORKER_DEMAND.call(main, DemandReport(name, demands))
+    router.register_immediate(WORKER_USAGE, lambda _: accounts.usage())
+
+
+class _Reports:
+    """The latest demands of each sender."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, tuple[float, Demands]] = {}
+
+    def put(self, report: DemandReport) -> None:
+        self._latest[report.sender] = asyncio.get_running_loop().time() + _EXPIRY_S, report.demands
+
+    def current(self) -> list[Demands]:
+        now_s = asyncio.get_running_loop().time()
+        self._latest = {sender: one for sender, one in self._latest.items() if one[0] > now_s}
+        return [demands for _, demands in self._latest.values()]
+
+
+def _sum(reports: Sequence[Demands], keys: Iterable[tuple[str, str]]) -> Demands:
+    return {key: sum((one[key] for one in reports if key in one), Demand()) for key in keys}
+
+
+class NodeLoad:
+    """The main process's view of the demands and the usage of the whole store."""
+
+    def __init__(self, accounts: Accounts) -> None:
+        self._accounts = accounts
+        self._workers: Callable[[], Iterable[Client]] = tuple
+        self._peers: Sequence[RemoteNode] = ()
+        self._address = ""
+        self._local, self._remote = _Reports(), _Reports()
+        self._is_sending = False
+        accounts.exchange = lambda demands: self._exchange(DemandReport("", demands))
+
+    def serve_workers(self, router: Router, workers: Callable[[], Iterable[Client]]) -> None:
+        self._workers = workers
+        router.register(WORKER_DEMAND, self._exchange)
+
+    def serve_peers(self, router: Router, address: str, peers: Sequence[RemoteNode]) -> None:
+        self._address, self._peers = address, peers
+        router.register_immediate(NODE_DEMAND, self._remote.put)
+        router.register(NODE_USAGE, lambda _: self._node_usage())
+
+    async def usage(self) -> tuple[UsageReport, list[str]]:
+        """Return the usage of the store, and the addresses of the nodes that it lacks."""
+        silent: list[str] = []
+
+        async def of_peers() -> UsageReport:
+            results = await NODE_USAGE.broadcast(self._peers, None)
+            silent.extend(peer.address for peer in results.errors)
+            return UsageReport().merged(results.responses.values())
+
+        return UsageReport().merged(await gather([self._node_usage(), of_peers()])), silent
+
+    async def _node_usage(self) -> UsageReport:
+        results = await WORKER_USAGE.broadcast(self._workers(), None)
+        return self._accounts.usage().merged(results.responses.values())
+
+    async def _exchange(self, report: DemandReport) -> Demands:
+        self._local.put(report)
+        if self._peers and not self._is_sending:
+            self._is_sending = True
+            asyncio.get_running_loop().call_later(_COLLECT_S, self._send)
+        return _sum(self._local.current() + self._remote.current(), report.demands)
+
+    def _send(self) -> None:
+        self._is_sending = False
+        reports = self._local.current()
+        demands = _sum(reports, {key for one in reports for key in one})
+        body = NODE_DEMAND.request.encode(DemandReport(self._address, demands))
+        for peer in self._peers:
+            peer.send(NODE_DEMAND.name, body)
