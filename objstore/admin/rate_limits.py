@@ -16,7 +16,7 @@ from objstore.iam.directory import Directory
 from objstore.iam.ldap_view import LDAP_ACCOUNT
 from objstore.iam.rate_limits import oidc_user_name
 from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Account, Kind, account_named
+from objstore.iam.records import Account, Kind, LdapIdentity, account_named
 from objstore.model.names import CanonicalId
 from objstore.model.rate_limits import RateLimit, SubjectKind
 from objstore.observability import audit
@@ -123,7 +123,9 @@ class RateLimitsApi:
         return SubjectLimit(cast("SubjectKind", kind), name, account, *astuple(limit or _NO_LIMIT))
 
     async def _delete(self, principal: AdminPrincipal, subject: LimitSubject) -> Nothing:
-        await self._put(principal, LimitChange(*astuple(subject), None, None))
+        await self._put(
+            principal, LimitChange(subject.kind, subject.name, subject.account, None, None)
+        )
         return Nothing()
 
     async def _put(self, principal: AdminPrincipal, request: LimitChange) -> SubjectLimit:
@@ -167,7 +169,8 @@ class RateLimitsApi:
             raise ConsoleError(404, "NoSuchEntity", f"There is no {subject.kind} {name}.{hint}")
         if (limit := change(held.record.rate_limit)) != held.record.rate_limit:
             await directory.update(owner, kind, held, rate_limit=limit)
-        return held.record.username if kind is Kind.LDAP_IDENTITY else held.record.name, limit
+        record = held.record
+        return record.username if isinstance(record, LdapIdentity) else record.name, limit
 
     async def _limit_oidc_user(
         self, owner: CanonicalId, subject: LimitSubject, change: _Change

@@ -133,7 +133,6 @@ async def open_node(
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         await _propagate_changes(process, backend, path, workers)
         backend.serve_peers(path)
-        load = _node_load(backend, path, workers)
         gather = None if workers is None else workers.gather
         history = _history(process, backend, gather)
         pauses = await _open_pauses(process, backend)
@@ -145,7 +144,7 @@ async def open_node(
         jobs += filter(None, [*scrub.jobs, guard, history, folders])
         runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
         metrics.add(*_process_gauges(workers), *runner.gauges())
-        activity = _job_activity(runner, backend)
+        activity, load = _job_activity(runner, backend), _node_load(backend, path, workers)
         await _start_jobs(process, runner, scrub)
 
         app = path.gateway.application(backend.settings, endpoints)

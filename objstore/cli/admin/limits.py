@@ -74,6 +74,7 @@ _ABOUT_KINDS: Final = f"KIND is one of {', '.join(_KINDS)}. Name an OIDC user as
 )
 async def set_limit(
     client: api.Client,
+    /,
     *,
     requests: int | str | None,
     bandwidth: int | str | None,
@@ -102,7 +103,7 @@ async def list_limits(client: api.Client, *, is_json: bool) -> None:
     "limit remove user backup",
 )
 @_subject
-async def remove_limit(client: api.Client, **subject: str) -> None:
+async def remove_limit(client: api.Client, /, **subject: str) -> None:
     await client.api("DELETE", "rate-limits", query=subject)
 
 

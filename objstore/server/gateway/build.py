@@ -107,6 +107,7 @@ class Gateway(Struct, frozen=True):
     instruments: Instruments
     ldap: LdapAccess
     accounts: Accounts
+    """Must be the object to which the scheduler reports."""
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""

@@ -30,7 +30,7 @@ class RateLimits(Machine):
 
     def compare(self):
         super().compare()
-        if self.steps["set_rate_limit"]:
+        if any(self.rate_limit) or self.steps["set_rate_limit"]:
             self._require_rate_limit(self.root)
 
     def require_readable(self, client):

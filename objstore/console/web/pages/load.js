@@ -24,7 +24,7 @@ const readLoad = (signal) => call("GET", "load", { signal });
 /** @type {(signal: AbortSignal) => Promise<Api.RateLimits>} */
 const listLimits = (signal) => call("GET", "rate-limits", { signal });
 
-const kindText = (/** @type {string} */ kind) => textOr(`load.kind.${kind}`, kind);
+const kindText = (/** @type {string} */ kind) => textOr(`subject.${kind}`, kind);
 const speed = (/** @type {number} */ bytes) => t("speed", { size: formatBytes(Math.round(bytes)) });
 
 export const Page = () =>
@@ -48,12 +48,13 @@ function Busiest() {
 
 /** @param {{title: string, rows: Api.SubjectLoad[]}} props */
 function Table({ title, rows }) {
+  const names = [t("name"), t("subject.account")].map((name) => h("th", { scope: "col" }, name));
   const heads = COLUMNS.map((key) => h("th", { scope: "col", class: "number" }, t(key)));
   const table = h(
     "table",
     { class: "rows" },
     h("caption", { class: "unseen" }, title),
-    h("thead", null, h("tr", null, h("th", { scope: "col" }, t("name")), h("th", { scope: "col" }, t("load.kind.account")), heads)),
+    h("thead", null, h("tr", null, names, heads)),
     h("tbody", null, rows.map((row) => h(Row, row))),
   );
   return h("section", { class: "load" }, h("h2", null, title), rows.length ? table : h("p", { class: "quiet" }, t("load.none")));
@@ -61,6 +62,7 @@ function Table({ title, rows }) {
 
 /** @param {Api.SubjectLoad} row */
 function Row(row) {
+  const kind = row.kind !== "bucket" && h("span", { class: "quiet" }, ` ${kindText(row.kind)}`);
   const cells = [
     formatNumber(row.requests_per_s),
     speed(row.bytes_per_s),
@@ -71,8 +73,8 @@ function Row(row) {
   return h(
     "tr",
     null,
-    h("th", { scope: "row" }, h(Name, null, row.name), row.kind !== "bucket" && h("span", { class: "quiet" }, ` ${kindText(row.kind)}`)),
-    h("td", { "data-label": t("load.kind.account") }, h(Name, null, row.account)),
+    h("th", { scope: "row" }, h(Name, null, row.name), kind),
+    h("td", { "data-label": t("subject.account") }, h(Name, null, row.account)),
     cells.map((cell, at) => h("td", { class: "number", "data-label": t(COLUMNS[at]) }, cell)),
   );
 }
@@ -80,12 +82,13 @@ function Row(row) {
 function Limits() {
   const loaded = useLoaded(listLimits, []);
   const mayChange = may("objstore:ManageRateLimits");
-  const edit = (/** @type {Api.SubjectLimit=} */ old) => openDialog((close) => h(LimitForm, { old, close, reload: loaded.reload }));
+  const edit = (/** @type {Api.SubjectLimit | undefined} */ old) =>
+    openDialog((close) => h(LimitForm, { old, close, reload: loaded.reload }));
   const item = (/** @type {Api.SubjectLimit} */ limit) => {
     const { kind, name, account, requests_per_s: requests, bytes_per_s: bytes } = limit;
     const remove = () => reportFailure(call("DELETE", "rate-limits", { query: { kind, name, account } }).then(loaded.reload));
     const rows = [
-      [t("load.kind.account"), account],
+      [t("subject.account"), account],
       [t("load.requests"), requests ? formatNumber(requests) : ""],
       [t("load.bandwidth"), bytes ? speed(bytes) : ""],
     ];
@@ -102,7 +105,7 @@ function Limits() {
       h(Properties, { rows }),
     );
   };
-  const add = mayChange && h(Button, { icon: "plus", onClick: () => edit() }, t("limit.add"));
+  const add = mayChange && h(Button, { icon: "plus", onClick: () => edit(undefined) }, t("limit.add"));
   return h(
     "section",
     { class: "load" },
