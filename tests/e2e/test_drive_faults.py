@@ -393,21 +393,25 @@ def test_two_filesystems_that_failed_are_used_again(drives):
         bodies = {f"k{number}": bytes([number]) * 20_000 for number in range(40)}
         for key, body in bodies.items():
             client.put_object(Bucket=BUCKET, Key=key, Body=body)
+        # Placement follows the random drive IDs, so two fixed directories may have no partition in common.
+        pair = roles_of(drives.directories, BUCKET).followers
+        failed = [drives.directories[number] for number in pair]
+        assert len(pair) == 2
         before = [read_identity(directory).drive_id for directory in drives.directories]
-        for number in (0, 1):
+        for number in pair:
             drives.fail_read_only(number)
-        wait_until(lambda: are_noticed(server, drives.directories[:2]), lambda: told(server))
-        for number in (0, 1):
+        wait_until(lambda: are_noticed(server, failed), lambda: told(server))
+        for number in pair:
             drives.repair(number)
-        for number in (0, 1):
+        for number in pair:
             wait_until_renewed(server, drives.directories[number], after=0)
-        assert any(f"drive={drive} was={drive}" in told(server) for drive in before[:2])
-        for number in (0, 1):
+        assert any(f"drive={before[n]} was={before[n]}" in told(server) for n in pair)
+        for number in pair:
             wait_until_whole(server, drives.directories[number])
         client.put_object(Bucket=BUCKET, Key="noticed", Body=b"x")
         bodies["noticed"] = b"x"
         after = [read_identity(directory).drive_id for directory in drives.directories]
-        assert [a != b for a, b in zip(after, before, strict=True)] == [True, True] + [False] * 4
+        assert {number for number in range(COUNT) if after[number] != before[number]} == set(pair)
         check_all(server, bodies)
         write_on(server, bodies)
         check_copies(drives.directories)
