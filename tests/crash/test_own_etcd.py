@@ -185,8 +185,9 @@ def test_members_shrink_their_files_under_steady_writes(
                 await member.serving.wait()
             for _ in range(60):
                 await patiently(lambda: store.put("a", os.urandom(100_000)))
+            # A member that compacted during these writes does so again only after another `GROWTH_BYTES`.
             while max(sizes()) > 3_000_000:
-                await patiently(lambda: store.put("b", b"1"))
+                await patiently(lambda: store.put("b", os.urandom(10_000)))
                 await asyncio.sleep(0.05)
             assert len((await patiently(lambda: store.get("a"))).value) == 100_000
 
