@@ -274,8 +274,7 @@ def bucket(s3):
 
 def pattern_bytes(size: int, seed: int = 1) -> bytes:
     """Return bytes that repeat at no small distance, so that a misplaced block shows."""
-    digests = min(32_768, size // 32 + 1)
-    unit = b"".join(hashlib.sha256(b"%d-%d" % (seed, i)).digest() for i in range(digests))
+    unit = hashlib.shake_128(b"%d" % seed).digest(min(1 << 20, size + 1))
     return (unit * (size // len(unit) + 1))[:size]
 
 
