@@ -58,7 +58,7 @@ from objstore.cli.bench.request import Request
 from objstore.cli.bench.results import percentile
 from objstore.model.limits import KIB, MIB
 from tests.kit.clients.certificates import make_certificates
-from tests.kit.waiting import until, wait_until
+from tests.kit.waiting import until
 
 WARM_UP_S = RAMP_S + 1.0
 SLOWDOWN_MAX = 5
@@ -310,7 +310,6 @@ def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
                 if now >= 0.9 * objects or elapsed_s > 1.5 * args.seconds:
                     return (now - before) / elapsed_s
 
-    wait_until(lambda: count() >= 0.9 * objects, "the objects on the last drive")
     found = {}
     for title, crowd in loads.items():
         store.replace_drive()

@@ -110,7 +110,7 @@ class Store:
             admin.user_add(user, SECRET_KEY)
             admin.policy_set("readwrite", user=user)
         self.wait_ready()
-        time.sleep(0 if self.product.is_minio else max(0, settled_s - time.monotonic()))
+        time.sleep(max(0, settled_s - time.monotonic()))
 
     def wait_ready(self) -> None:
         """Wait until every node accepts a write of every user."""
