@@ -287,7 +287,7 @@ def test_an_idle_node_asks_no_more_peers_than_a_majority_needs(tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_LEASE_RUNS", "4"))))
-def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):
+def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):  # noqa: C901 - one scenario
     """The writer keeps etcd and a majority. The other nodes lose and regain any of their links."""
     rng, acknowledged = random.Random(seed), [0]
 
