@@ -186,13 +186,13 @@ def test_a_stopped_server_accuses_nobody_when_it_wakes(stage) -> None:
     async def scenario():
         async with watching(stage, DetectorSettings()) as watcher:
             beats = asyncio.Queue()
-            request, respond, response = watcher.peers.router._framed[BEAT.name]
+            respond = watcher.peers.router._taskless[BEAT.name]
 
-            async def count(body):
+            def count(body):
                 beats.put_nowait(None)
-                return await respond(body)
+                return respond(body)
 
-            watcher.peers.router._framed[BEAT.name] = request, count, response
+            watcher.peers.router._taskless[BEAT.name] = count
             stopped = stage.servers[0]
             for _ in range(max(ROUNDS, 1)):
                 said = len(stopped.log_path.read_bytes())
