@@ -41,8 +41,9 @@ from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
+from objstore.server.http.capacity import ConnectionLimits
 from objstore.server.http.head import HeadDate, render_head
-from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
+from objstore.server.http.protocol import HttpProtocol
 from objstore.server.node import Node, open_node
 
 KEYS = ("BENCHACCESSKEY000000", "benchsecretkey00000000000000000000000001")

@@ -28,10 +28,12 @@ import fcntl
 import mmap
 import os
 import resource
+import select
 import socket
 import sys
 import tempfile
 import termios
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -48,6 +50,7 @@ __all__ = [
     "forget_pages",
     "full_segments",
     "give_back",
+    "has_hung_up",
     "is_linux",
     "lower_thread_priority",
     "reserve",
@@ -56,6 +59,7 @@ __all__ = [
     "sync_content",
     "unacknowledged_bytes",
     "use_large_pages",
+    "wanted_cpu_s",
 ]
 
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
@@ -204,3 +208,19 @@ def unacknowledged_bytes(descriptor: int) -> int:
     except (OSError, ValueError):
         return 0
     return int.from_bytes(count, sys.byteorder)
+
+
+def has_hung_up(descriptor: int) -> bool:
+    """Return whether the peer has closed or reset a connection, even if its bytes have not all been read."""
+    poll = select.poll()
+    poll.register(descriptor, getattr(select, "POLLRDHUP", 0))
+    return bool(poll.poll(0))
+
+
+def wanted_cpu_s() -> float:
+    """Return the CPU time of this process, plus the time that this thread has waited for a core, where the system reports it."""
+    try:
+        waited_ns = int(Path("/proc/thread-self/schedstat").read_bytes().split()[1])
+    except OSError:
+        waited_ns = 0
+    return time.process_time() + waited_ns / 1e9

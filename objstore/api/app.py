@@ -16,7 +16,7 @@ from objstore.api.query_api import is_query_request
 from objstore.api.respond import Send
 from objstore.s3.hosts import HostNames, read_host
 
-__all__ = ["Asgi", "LazyApp", "NodeApp"]
+__all__ = ["Asgi", "LazyApp", "NodeApp", "is_health_probe"]
 
 Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
@@ -103,6 +103,14 @@ class NodeApp:
         """Tell whether the host names a bucket (s3 rule 1.1.2): then the whole path is a key."""
         host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
         return read_host(host, self._names).bucket is not None
+
+
+def is_health_probe(scope: MutableMapping[str, Any]) -> bool:
+    """Return whether a request has the method and the path of a health check."""
+    raw_path = scope["raw_path"]
+    if raw_path == b"/":
+        return _is_health_check(scope)
+    return (raw_path.startswith(b"/_/health/") or raw_path in _MINIO_HEALTH) and _is_probe(scope)
 
 
 def _at(scope: MutableMapping[str, Any], path: str) -> dict[str, Any]:

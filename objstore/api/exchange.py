@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import MutableMapping
+from contextvars import Token
 from typing import Any, Final
 
 from objstore.api.audited_permits import AuditedPermits, unauthorized_access
@@ -16,6 +17,7 @@ from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.operation import Operation
 from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import S3Request
+from objstore.scheduling.ticket import Ticket
 
 __all__ = ["RECORD", "Exchange"]
 
@@ -29,8 +31,9 @@ class Exchange:
     __slots__ = (
         "audited", "body", "bytes_out", "context", "cors_headers", "error", "error_code", "may_be_logged", "names_snapshot",
         "operation", "operation_name", "output", "receive", "record", "region", "request", "request_id", "scope", "send",
-        "status",
+        "status", "ticket", "ticket_token",
     )  # fmt: skip
+    ticket_token: Token[Ticket]
 
     def __init__(
         self, scope: MutableMapping[str, Any], receive: Receive, send: Send, request_id: str
@@ -48,6 +51,7 @@ class Exchange:
         self.may_be_logged = True
         """False once it is known that no bucket with an access log is involved."""
         self.names_snapshot = False
+        self.ticket: Ticket | None = None
         self.body: RequestBody | None = None
         self.output: Any = None
         self.error: ObjstoreError | None = None

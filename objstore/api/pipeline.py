@@ -1,7 +1,7 @@
 """The S3 request pipeline: the same steps in the same order for every request, from the ASGI scope to the response.
 
-    request id -> parse target -> resolve operation -> authenticate -> find bucket and authorize -> read and decode -> service
-    -> encode -> send
+    request id -> parse target -> resolve operation -> authenticate -> find bucket -> wait for a turn -> authorize
+    -> read and decode -> service -> encode -> send
 
 The operation is resolved before authentication, because its row in the operations table says how to read the body, and so that
 denied requests are counted under their operation. Authorization is a pipeline step driven by a mandatory column of that table, so
@@ -22,6 +22,7 @@ import msgspec
 
 from objstore.api.access_recorder import AccessRecorder, is_logged
 from objstore.api.accessible_buckets import is_filtered_listing, list_accessible, only_pinned
+from objstore.api.admission import Admission
 from objstore.api.audited_permits import AuditedPermits
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
@@ -30,6 +31,7 @@ from objstore.api.form import FormUpload
 from objstore.api.request_input import InputReader
 from objstore.api.respond import Send, StreamAborted
 from objstore.api.responder import AuthorizedEvents, Responder
+from objstore.api.spool import SpoolFile
 from objstore.cluster.control.lease import Lease
 from objstore.model.errors import (
     AccessDenied,
@@ -50,6 +52,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.warehouse import is_warehouse
 from objstore.observability import audit
 from objstore.policy.caller import Caller
+from objstore.policy.tenants import tenant_of
 from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
 from objstore.s3.copy_source import SNAPSHOT_VERSION
@@ -80,6 +83,7 @@ from objstore.s3.snapshots import (
     with_snapshot_headers,
 )
 from objstore.s3.target import parse_target
+from objstore.scheduling.ticket import Scheduler
 from objstore.service.identities import NOBODY
 from objstore.service.notifications import EventStream
 from objstore.service.permits import FindEncryption, FindVersion, Permits
@@ -130,9 +134,13 @@ class Pipeline:
         find_encryption: FindEncryption,
         hash_pool: Executor,
         host_id: bytes,
+        scheduler: Scheduler,
+        spools: SpoolFile,
         public_url: str = "",
     ) -> None:
         self._handlers = handlers
+        self.scheduler = scheduler
+        self._admission = Admission(scheduler)
         self._find_version = find_version
         self._find_encryption = find_encryption
         self._registry = edge.registry
@@ -148,7 +156,9 @@ class Pipeline:
         self._ignores_canned_acls = edge.ignores_canned_acls
         self._lists_accessible_buckets = edge.lists_accessible_buckets
         self._dialect = Dialect(is_enabled=edge.has_minio_dialect)
-        self._input = InputReader(hash_pool, allows_sse_c_over_http=edge.allows_sse_c_over_http)
+        self._input = InputReader(
+            hash_pool, spools, allows_sse_c_over_http=edge.allows_sse_c_over_http
+        )
         self.responder = Responder(edge, host_id)
         self.host_id = self.responder.host_id
         self.envelope = self.responder.envelope
@@ -187,6 +197,8 @@ class Pipeline:
         except Exception as error:  # noqa: BLE001 - the one place that turns a bug into InternalError
             exchange.bytes_out = await (endpoint or self.responder).send_error(exchange, error)
         finally:  # Aborted responses count too.
+            if exchange.ticket is not None:
+                self._admission.end(exchange, exchange.ticket)
             if exchange.record is not None:
                 exchange.describe(exchange.record)
             self._observer.request_done(
@@ -277,6 +289,10 @@ class Pipeline:
     ) -> HeaderPairs:
         """Run the steps after authentication."""
         bucket = await self._bucket(exchange, request, operation)
+        name = "" if bucket is None else bucket.name
+        tenant = tenant_of(caller, name)
+        if (wait := self._admission.begin(exchange, tenant, name)) and await wait:
+            return await self._run_again(exchange, request, operation, proof)
         handler = self._handlers.get(operation.handler or "")
         if exchange.names_snapshot or caller.pin is not None:
             bucket = bucket and _as_seen(exchange, request, bucket, caller, proof)
@@ -295,6 +311,8 @@ class Pipeline:
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
         refuse_headers(request)
+        if (wait := self._admission.obey_limits(exchange, tenant, name)) and await wait:
+            return await self._run_again(exchange, request, operation, proof)
         typed = await self._input.read(exchange, request, operation, proof)
         await permits.to_go_on(typed)
         call = Call(
@@ -329,16 +347,31 @@ class Pipeline:
             [] if is_plain_upload else await self.extra_headers(operation.name, call, typed, output)
         )
 
+    async def _run_again(
+        self,
+        exchange: Exchange,
+        request: S3Request,
+        operation: Operation,
+        proof: Authenticated | Anonymous,
+    ) -> HeaderPairs:
+        """Start over after a long wait, during which the key may have been revoked or a policy changed."""
+        await self.ensure_current()
+        now = self._clock.now()
+        if self._is_revoked(proof):
+            raise AccessDenied
+        caller = exchange.scope.get(CALLER) or self.caller_of(proof, now)
+        return await self._run(exchange, request, operation, caller, proof, now)
+
+    def _is_revoked(self, proof: Authenticated | Anonymous) -> bool:
+        return isinstance(proof, Authenticated) and not self._identities.secret_of(proof.access_key)
+
     async def _authorize_again(
         self, context: AuthorizationContext, proof: Authenticated | Anonymous
     ) -> BucketRecord:
         """Return the current bucket record if a long request may go on. A console session cannot be checked again."""
         await self.ensure_current()
         now, bucket = self._clock.now(), await self._registry.find(context.request.bucket or "")
-        is_revoked = isinstance(proof, Authenticated) and not self._identities.secret_of(
-            proof.access_key
-        )
-        if self.is_draining or is_revoked or bucket is None:
+        if self.is_draining or self._is_revoked(proof) or bucket is None:
             raise AccessDenied
         caller = self.caller_of(proof, now)
         context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import Executor
+from functools import partial
 from typing import Any, Final
 
+from objstore.api.admission import body_memory
 from objstore.api.body import RequestBody
 from objstore.api.customer_keys import check_customer_key_transport
 from objstore.api.exchange import Exchange
+from objstore.api.spool import SpoolFile
 from objstore.model.errors import (
     MaxMessageLengthExceeded,
     MissingRequestBody,
@@ -25,6 +28,8 @@ from objstore.s3.signature import (
     Authenticated,
     PayloadMode,
 )
+from objstore.scheduling.costs import PARSED_BYTE_S
+from objstore.scheduling.ticket import CURRENT
 
 __all__ = ["InputReader"]
 
@@ -50,7 +55,10 @@ _SIGNED_HEX: Final = PayloadMode.SIGNED_HEX
 class InputReader:
     """Handles the three kinds of body in the operations table: none, a document and a stream."""
 
-    def __init__(self, hash_pool: Executor, *, allows_sse_c_over_http: bool) -> None:
+    def __init__(
+        self, hash_pool: Executor, spools: SpoolFile, *, allows_sse_c_over_http: bool
+    ) -> None:
+        self._spools = spools
         self._hash_pool = hash_pool
         self._allows_sse_c_over_http = allows_sse_c_over_http
 
@@ -67,17 +75,24 @@ class InputReader:
         if operation.body is _NO_BODY:
             if request.method in {"PUT", "POST"}:
                 await self._expect_no_body(exchange, request)
-        elif operation.body is _STREAM:
-            if not operation.is_signed_in_form:
+            return operation.decode(request, None)  # type: ignore[misc]  # checked by the caller
+        ticket = CURRENT.get()
+        if size := body_memory(request, operation):
+            await ticket.reserve(size)
+        if operation.body is _STREAM:
+            if exchange.body is None:  # A form is open already.
                 exchange.body = self._open_body(exchange, request, proof, is_length_required=True)
-        else:
-            content = await self._document(exchange, request, operation, proof)
-            if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:
-                return _decoded(operation, request, content)
-            return await asyncio.get_running_loop().run_in_executor(
-                self._hash_pool, _decoded, operation, request, content
-            )
-        return operation.decode(request, None)  # type: ignore[misc]  # checked by the caller
+            if size:
+                ticket.prefetch = partial(exchange.body.prefetch, self._spools)
+            return operation.decode(request, None)  # type: ignore[misc]  # likewise
+        content = await self._document(exchange, request, operation, proof)
+        if size and content:
+            await ticket.turn(len(content) * PARSED_BYTE_S)
+        if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:
+            return _decoded(operation, request, content)
+        return await asyncio.get_running_loop().run_in_executor(
+            self._hash_pool, _decoded, operation, request, content
+        )
 
     async def _document(
         self,

@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import Any
 
 from objstore.s3.reply import HeaderPairs, Reply
+from objstore.scheduling.ticket import CURRENT, Ticket
 from objstore.service.ports import Buffer
 
 __all__ = ["Send", "StreamAborted", "send_reply", "send_stream"]
@@ -38,7 +39,14 @@ async def send_reply(
         if is_head:
             content = b""
     await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-    await send({"type": "http.response.body", "body": content})
+    ticket = CURRENT.get()
+    if content and ticket.account is not None and ticket.account.is_limited:
+        await _send_piece(send, ticket, content)
+        await send({"type": "http.response.body", "body": b""})
+    else:
+        if content:
+            ticket.report(len(content))
+        await send({"type": "http.response.body", "body": content})
     return len(content)
 
 
@@ -52,12 +60,12 @@ async def send_stream(
     length = reply.content_length or 0
     headers = [*reply.headers, *envelope, (b"Content-Length", b"%d" % length)]
     await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-    sent = 0
+    sent, ticket = 0, CURRENT.get()
     try:
         async with aclosing(chunks) as pieces:
             async for piece in pieces:
                 sent += len(piece)
-                await send({"type": "http.response.body", "body": piece, "more_body": True})
+                await _send_piece(send, ticket, piece)
                 del piece  # Its buffer can be reused while the next piece is read.
     except Exception as error:
         raise StreamAborted(f"stream failed after {sent} of {length} bytes") from error
@@ -65,3 +73,17 @@ async def send_stream(
         raise StreamAborted(f"stream ended after {sent} of {length} bytes")
     await send({"type": "http.response.body", "body": b""})
     return sent
+
+
+async def _send_piece(send: Send, ticket: Ticket, piece: Buffer) -> None:
+    """Under a rate limit, send in slices that keep the pauses short."""
+    account = ticket.account
+    while account is not None and account.is_limited and len(piece) > account.piece_bytes:
+        view, size = memoryview(piece), account.piece_bytes
+        await ticket.obey(0, size)
+        ticket.report(size)
+        await send({"type": "http.response.body", "body": view[:size], "more_body": True})
+        piece = view[size:]
+    await ticket.obey(0, len(piece))
+    ticket.report(len(piece))
+    await send({"type": "http.response.body", "body": piece, "more_body": True})

@@ -29,6 +29,7 @@ from objstore.s3.misdirected import (
 from objstore.s3.operation import Access, Encoder
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
+from objstore.scheduling.ticket import CURRENT
 from objstore.service.notifications import EventStream
 from objstore.service.objects import ObjectStream
 
@@ -156,6 +157,7 @@ async def send_events(
     get the error. `keep_alive` is sent when there is no event, which also detects a client that has left.
     """
     await send({"type": "http.response.start", "status": 200, "headers": headers})
+    CURRENT.get().rest()
     sent, lines = 0, keep_alive
     with suppress(ObjstoreError):
         bucket = await authorize()

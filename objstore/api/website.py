@@ -206,6 +206,7 @@ class Websites:
         """
         headers = {name: text for name, text in request.headers.items() if name not in _CONDITIONS}
         other = Exchange(exchange.scope, exchange.receive, exchange.send, exchange.request_id)
+        other.ticket = exchange.ticket
         return self._run(other, replace(request, key=ObjectKey(key), headers=headers), operation)
 
     async def _probe(self, exchange: Exchange, request: S3Request, key: bytes) -> _Result | None:

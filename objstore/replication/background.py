@@ -47,6 +47,18 @@ class Pending(Generic[T]):
         self._task.add_done_callback(wake)
         await waiter
 
+    @property
+    def has_succeeded(self) -> bool:
+        task = self._task
+        return task.done() and not task.cancelled() and task.exception() is None
+
+    def result_now(self) -> T:
+        """Return the result of a task that has succeeded."""
+        return self._task.result()
+
+    def when_done(self, callback: Callable[[], None]) -> None:
+        self._task.add_done_callback(lambda _: callback())
+
     def cancel(self) -> None:
         self._task.cancel()
 

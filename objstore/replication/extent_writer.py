@@ -37,6 +37,8 @@ from objstore.replication.locations import (
 )
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.replication.upload import CopySource, Upload
+from objstore.scheduling.costs import SMALL_BYTES_MAX, WRITTEN_BYTE_S
+from objstore.scheduling.ticket import CURRENT
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.tasks import shielded
@@ -128,22 +130,45 @@ class ExtentWriter:
 
         Blocks are written by background tasks, so that a cancelled upload can wait for them before it removes its shards.
         """
-        announced, block_bytes = source.size, upload.blank.block_size
-        upload.is_read = announced == 0
+        upload.is_read = source.size == 0
         while not upload.is_read:
-            left = block_bytes if announced is None else announced - upload.size
-            buffer = BUFFERS.take(min(left, block_bytes))
+            await self._take_block(upload, source)
+        await upload.settle()
+
+    async def _take_block(self, upload: Upload, source: BodyReader) -> None:
+        """Reserve the memory of the next block, read the block, and start to write it."""
+        ticket, scheme, block_bytes = CURRENT.get(), upload.blank.scheme, upload.blank.block_size
+        left = block_bytes if source.size is None else source.size - upload.size
+        wanted, hold = min(left, block_bytes), ticket.spare()
+        upload.is_reading = True
+        upload.forget_written()
+        try:
+            if wanted > SMALL_BYTES_MAX:
+                with_parity = wanted * scheme.width // scheme.k if scheme.k > 1 else wanted
+                hold = await ticket.reserve_block(with_parity, wanted)
+            buffer = BUFFERS.take(wanted)
             size = await source.read_into(buffer)
-            upload.is_read = size < len(buffer) or size + upload.size == announced
+            upload.is_reading = False
+            upload.is_read = size < wanted or size + upload.size == source.size
             data = upload.next_block = buffer[:size]
+            if size > SMALL_BYTES_MAX:
+                await ticket.turn(size * WRITTEN_BYTE_S)
             ahead = _AHEAD_BYTES_MAX // (block_bytes * self.uploads_count)
             await upload.settle(left=min(_BLOCKS_AHEAD_MAX, ahead))
             upload.next_block = b""
             if size:
                 upload.lives.append(lives_of(self._drives))
-                work = partial(self._write_block, upload, upload.add(size), data)
-                upload.pending.append((self._background.start(work), data))
-        await upload.settle()
+                pending = self._background.start(
+                    partial(self._write_block, upload, upload.add(size), data)
+                )
+                upload.pending.append((pending, data))
+                if hold.size:
+                    pending.when_done(hold.release)
+                    pending.when_done(upload.forget_written)
+                    hold = ticket.spare()
+        finally:
+            upload.is_reading = False
+            hold.release()
 
     async def _write_block(self, upload: Upload, block: int, data: Buffer) -> tuple[Misplaced, ...]:
         extent = upload.blank

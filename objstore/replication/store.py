@@ -63,6 +63,9 @@ from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
 )
 from objstore.replication.upload import CopySource
+from objstore.scheduling.costs import READ_BYTE_S
+from objstore.scheduling.memory import Hold
+from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
 from objstore.tasks import gather
 
@@ -71,13 +74,14 @@ __all__ = ["READ_PIECE_BYTES", "BodyReader", "DataStore"]
 READ_PIECE_BYTES: Final = 4 * MIB
 """The size of a read from a drive. Smaller reads need more thread switches, but a download holds two pieces in memory."""
 _BUSY_PIECE_BYTES: Final = 2 * MIB
-_BUSY_BYTES_MIN: Final = 24 * MIB
-"""When downloads hold this many bytes, pieces get smaller, so that they still fit into the buffer pool."""
+_BUSY_DOWNLOADS: Final = 4
+"""With more downloads, pieces get smaller, so that they still fit into the buffer pool."""
 _CACHED_PIECE_BYTES: Final = 1 * MIB
 """The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
-_LENT_BYTES_MAX: Final = 128 * MIB
-"""When downloads hold this many bytes that clients have not consumed, pieces get very small and read-ahead stops."""
-_CROWD_PIECE_BYTES: Final = 128 * KIB
+_PIECE_BYTES_MIN: Final = 64 * KIB
+"""The size of a read when no memory is spare."""
+_DOWNLOAD_BYTES: Final = 3 * _PIECE_BYTES_MIN
+"""What every download reserves: such a piece, a decrypted copy of it, and the rest of the previous one."""
 _STRIPE_BYTES_MAX: Final = 12 * MIB
 """The most bytes of an erasure-coded block that a download reads at once, from its shards in parallel."""
 _STRIPES_BYTES_MAX: Final = 64 * MIB
@@ -113,7 +117,6 @@ class DataStore:
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX
         """Bodies up to this size get the small or the medium scheme."""
-        self._lent_bytes = 0
         self._downloads_count = 0
         self._background = Background()
         self.fallbacks = Fallbacks(drives, homes)
@@ -172,11 +175,6 @@ class DataStore:
         block_bytes = block_size_for(scheme, self._block_bytes, size)
         return Extent(data_id, part, 0, block_bytes, scheme, self._homes.version)
 
-    def upload_block_bytes(self) -> int:
-        """Return the memory that an upload needs for each block. A wide code needs 50% more, for parity or a stretched block."""
-        size = block_size_for(self._homes.schemes.large, self._block_bytes)
-        return size * 3 // 2 if size > self._block_bytes else self._block_bytes
-
     async def write(
         self,
         data_id: DataId,
@@ -226,37 +224,49 @@ class DataStore:
         """Yield `length` verified bytes from `start`, in pieces. Raises `UnreadableData` or `DriveUnavailable` at any piece."""
         check(start >= 0 and start + length <= extent.size, "range exceeds the extent")
         await self._homes.catch_up(extent.ring_version)
-        reader = self._reader(extent)
+        reader, ticket = self._reader(extent), CURRENT.get()
         stop = start + length
+        await ticket.reserve(_DOWNLOAD_BYTES)
         ahead: Pending[list[Buffer]] | None = None
         ready: deque[Buffer] = deque()
-        held = 0  # the bytes of `ready`, and of the piece that the client has
+        spare = ticket.spare()
+        last = held = 0  # the bytes of the latest read, and of those that the client has yet to get
         self._downloads_count += 1
         try:
             while start < stop:
+                paid = min(stop - start, _allowed(spare), _CACHED_PIECE_BYTES)
+                await ticket.turn(paid * READ_BYTE_S)
                 if not ready:
-                    ready.extend(() if ahead else self._cached_pieces(reader, extent, start, stop))
-                    if not (is_cached := bool(ready)):
-                        ahead = ahead or self._begin_read(reader, extent, start, stop)
+                    most = _allowed(spare)
+                    ready.extend(
+                        () if ahead else self._cached_pieces(reader, extent, start, stop, most)
+                    )
+                    if is_cached := bool(ready):
+                        _count(spare, last, len(ready[0]))
+                    else:
+                        ahead = ahead or self._begin_read(
+                            reader, extent, range(start, stop), spare, last
+                        )
                         ready.extend(await ahead.result())
-                    ahead, held = None, sum(map(len, ready))
-                    self._lent_bytes += held
+                    ahead, last = None, sum(map(len, ready))
+                    held = last
                 size, following = len(ready[0]), start + held
                 is_due = not (ahead or is_cached) and held <= max(size, READ_PIECE_BYTES)
                 if (
                     is_due
                     and following < stop
-                    and self._needs_read_ahead(reader, extent, following)
+                    and _allowed(spare) > _PIECE_BYTES_MIN
+                    and not self._cached_pieces(reader, extent, following, following + 1, 1)
                 ):
-                    ahead = self._begin_read(reader, extent, following, stop)
+                    ahead = self._begin_read(reader, extent, range(following, stop), spare, last)
+                ticket.charge((size - paid) * READ_BYTE_S)
                 yield ready.popleft()
                 start, held = start + size, held - size
-                self._lent_bytes -= size
                 if (ready or ahead is None) and start < stop:
                     # Neither the page cache nor a fast client suspends this task, so let other requests run.
                     await asyncio.sleep(0)
         finally:
-            self._lent_bytes -= held
+            spare.release()
             self._downloads_count -= 1
             if ahead is not None:
                 ahead.cancel()
@@ -271,41 +281,32 @@ class DataStore:
             ways=self._ways,
         )
 
-    def _bounded(self, piece_bytes: int) -> int:
-        if self._lent_bytes >= _LENT_BYTES_MAX:
-            return _CROWD_PIECE_BYTES
-        if self._lent_bytes >= _BUSY_BYTES_MIN:
-            return min(piece_bytes, _BUSY_PIECE_BYTES)
-        return piece_bytes
-
     def _cached_pieces(
-        self, reader: BlockReader, extent: Extent, start: int, stop: int
+        self, reader: BlockReader, extent: Extent, start: int, stop: int, most: int
     ) -> list[Buffer]:
         if self._ways is not None and extent.scheme.k > 1:
             return []  # Most shards are remote, and a whole-block read can decode some of them from the local ones.
-        block, offset, size = _piece(extent, start, stop, self._bounded(_CACHED_PIECE_BYTES))
+        block, offset, size = _piece(extent, start, stop, min(most, _CACHED_PIECE_BYTES))
         piece = reader.read_cached(block, start=offset, length=size)
         return [] if piece is None else [piece]
 
-    def _needs_read_ahead(self, reader: BlockReader, extent: Extent, start: int) -> bool:
-        """Return whether memory allows read-ahead, and the byte at `start` is not in the page cache."""
-        if self._lent_bytes >= _LENT_BYTES_MAX:
-            return False
-        return not self._cached_pieces(reader, extent, start, start + 1)
-
     def _begin_read(
-        self, reader: BlockReader, extent: Extent, start: int, stop: int
+        self, reader: BlockReader, extent: Extent, wanted: range, spare: Hold, last: int
     ) -> Pending[list[Buffer]]:
-        share = min(_STRIPE_BYTES_MAX, _STRIPES_BYTES_MAX // self._downloads_count)
-        stripe_bytes = share if self._lent_bytes + share <= _STRIPES_BYTES_MAX else 0
-        piece_bytes = self._bounded(READ_PIECE_BYTES)
-        block, offset, size = _piece(extent, start, stop, piece_bytes, stripe_bytes)
+        """Reserve memory for the next read beside the `last` bytes of the previous one, and start it."""
+        most, count = _allowed(spare), self._downloads_count
+        stripe_bytes = min(most, _STRIPE_BYTES_MAX, _STRIPES_BYTES_MAX // count)
+        piece_bytes = min(most, _BUSY_PIECE_BYTES if count > _BUSY_DOWNLOADS else READ_PIECE_BYTES)
+        block, offset, size = _piece(extent, wanted.start, wanted.stop, piece_bytes, stripe_bytes)
+        _count(spare, last, size)
         return self._background.start(partial(reader.read_pieces, block, start=offset, length=size))
 
     async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
         """The fast path of `read` for small objects: return a short range within one block, or None for any other range."""
         check(start >= 0 and start + length <= extent.size, "range exceeds the extent")
         if not _is_one_piece(extent, start, length):
+            return None
+        if length > _PIECE_BYTES_MIN and not CURRENT.get().try_reserve(length):
             return None
         await self._homes.catch_up(extent.ring_version)
         block, offset = divmod(start, extent.block_size)
@@ -404,6 +405,15 @@ class DataStore:
         except Unavailable:
             return drive_id
         return None
+
+
+def _allowed(spare: Hold) -> int:
+    """Return the size of the largest read that memory allows, as a power of two. A download holds two."""
+    return max(_PIECE_BYTES_MIN, 1 << spare.room().bit_length() >> 2)
+
+
+def _count(spare: Hold, *reads: int) -> None:
+    spare.resize(sum(size for size in reads if size > _PIECE_BYTES_MIN))
 
 
 def _piece(

@@ -37,6 +37,7 @@ class Upload:
         self.has_failed = False
         self.is_read = False
         """Whether the source has been read to its end."""
+        self.is_reading = False
         self.next_block: Buffer = b""
         """A block that has been read and waits for earlier blocks to finish."""
         self.size = 0
@@ -59,6 +60,11 @@ class Upload:
             self.misplaced.extend(await self.pending[0][0].result())
             self.has_failed = False
             self.pending.popleft()
+
+    def forget_written(self) -> None:
+        """While the next block is read, which a slow client draws out, free the earlier ones that are durable."""
+        while self.is_reading and self.pending and self.pending[0][0].has_succeeded:
+            self.misplaced.extend(self.pending.popleft()[0].result_now())
 
     def extent(self) -> Extent:
         return msgspec.structs.replace(self.blank, size=self.size, misplaced=tuple(self.misplaced))

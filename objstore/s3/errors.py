@@ -543,6 +543,8 @@ def _headers(error: ObjstoreError, row: S3ErrorCode) -> HeaderPairs:
     headers: HeaderPairs = []
     if row.retry_after_s is not None:
         headers.append((b"Retry-After", b"%d" % row.retry_after_s))
+        if row.code == "SlowDown":  # The AWS SDKs read this one, in milliseconds.
+            headers.append((b"x-amz-retry-after", b"%d" % (1000 * row.retry_after_s)))
     if row.is_internal:
         return headers
     detail = error.detail

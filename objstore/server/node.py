@@ -360,7 +360,7 @@ async def _propagate_changes(
 
 
 def _node_load(backend: Backend, path: RequestPath, workers: WorkerGroup | None) -> NodeLoad:
-    load = NodeLoad(path.gateway.accounts)
+    load = NodeLoad(path.gateway.scheduler.accounts)
     if workers is not None:
         load.serve_workers(workers.router, workers.serving)
     if backend.peers is not None:

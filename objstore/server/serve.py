@@ -53,6 +53,7 @@ from objstore.server.http.startup_gate import StartupGate
 from objstore.server.http.tls import expiry_notice, expiry_s, load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
+from objstore.server.process.memory_plan import plan_memory
 from objstore.server.process.resource_limits import require_threads
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
@@ -151,7 +152,7 @@ async def _serve(
     readiness, metrics = Readiness(), Metrics(labels_workers=count.is_explicit)
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
     gate = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
-    listener = Listener(gate, listen, tls=tls)
+    listener = Listener(gate, listen, tls=tls, buffer_bytes=plan_memory(settings).connections_bytes)
     supervisor = Supervisor.from_environment(os.environ)
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)

@@ -17,11 +17,13 @@ import msgspec
 from objstore.encryption.cipher import DataKey, new_salt
 from objstore.encryption.streams import EncryptingReader
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
+from objstore.model.limits import MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, ExtentBody, InlineBody
 from objstore.replication.body_reader import BodyReader
 from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED, STANDARD
+from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import BodyDigests, BodySource, Buffer
 from objstore.tasks import shielded
 
@@ -29,6 +31,8 @@ __all__ = ["DISCARD_S", "Ingest", "Ingested", "is_rejection"]
 
 _NEVER_TAKEN: Final = (SlowDown, StorageFull)
 """The `Unavailable` errors with a known outcome: the command was rejected before anything was stored."""
+_ENCRYPTING_BYTES: Final = 5 * MIB // 4
+"""The plaintext that an encrypted upload holds beside its blocks."""
 DISCARD_S: Final = 5.0
 """How long a rejected request waits for the deletion of its data before it leaves that to the sweep."""
 
@@ -99,6 +103,7 @@ class _Ingestion(msgspec.Struct):
         if key is not None:
             salt = new_salt() if self.part else b""
             stored = EncryptingReader(source.read, source.size, key.chunks(self.part, salt))
+            await CURRENT.get().reserve(min(2 * (source.size or MIB), _ENCRYPTING_BYTES))
         size = stored.size
         head = await stored.read(limit + 1) if size is None or size <= limit else None
         body: InlineBody | ExtentBody

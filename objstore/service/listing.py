@@ -12,6 +12,9 @@ from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Upload
 from objstore.s3.inputs import ListObjectsInput, ListObjectVersionsInput
 from objstore.s3.outputs import ListedMetadata, ListObjectsOutput, ListObjectVersionsOutput, ListRow
+from objstore.scheduling.costs import KEY_S
+from objstore.scheduling.ticket import CURRENT
+from objstore.service.paging import last_key, scheduled_page
 from objstore.service.ports import Call
 
 __all__ = ["ListingService", "scan_objects", "scan_uploads"]
@@ -56,12 +59,17 @@ class ListingService:
 
     async def list_objects(self, call: Call, request: ListObjectsInput) -> ListObjectsOutput:
         """Return a page of current objects; both versions of the operation share it."""
-        page = await self._catalog.list_current(
-            call.bucket,
-            prefix=request.query.prefix,
-            delimiter=request.query.delimiter,
-            after=request.after,
-            limit=request.query.max_keys,
+        query = request.query
+        page = await scheduled_page(
+            lambda limit: self._catalog.list_current(
+                call.bucket,
+                prefix=query.prefix,
+                delimiter=query.delimiter,
+                after=request.after,
+                limit=limit,
+            ),
+            query.max_keys,
+            lambda page: last_key(page.rows, page.common_prefixes),
         )
         metadata = []
         if request.query.has_metadata:
@@ -74,12 +82,17 @@ class ListingService:
         self, call: Call, request: ListObjectVersionsInput
     ) -> ListObjectVersionsOutput:
         """Return a page of versions and delete markers."""
-        page = await self._catalog.list_versions(
-            call.bucket,
-            prefix=request.query.prefix,
-            delimiter=request.query.delimiter,
-            after=(request.key_marker, request.version_id_marker),
-            limit=request.query.max_keys,
+        query = request.query
+        page = await scheduled_page(
+            lambda limit: self._catalog.list_versions(
+                call.bucket,
+                prefix=query.prefix,
+                delimiter=query.delimiter,
+                after=(request.key_marker, request.version_id_marker),
+                limit=limit,
+            ),
+            query.max_keys,
+            lambda page: last_key(page.rows, page.common_prefixes),
         )
         metadata = []
         if request.query.has_metadata:
@@ -97,6 +110,7 @@ class ListingService:
         found: list[ListedMetadata] = []
         for start in range(0, len(names), _CONCURRENT_LOOKUPS):
             batch = names[start : start + _CONCURRENT_LOOKUPS]
+            await CURRENT.get().turn(len(batch) * KEY_S)
             found += await asyncio.gather(*(self._readable(call, *name) for name in batch))
         return found
 

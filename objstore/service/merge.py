@@ -33,6 +33,8 @@ from objstore.s3.inputs import DeleteObjectInput, NewObject, PutObjectInput
 from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import EntryKind, MergeBatch, MergeEntry, MergeOutcome, check_headers
 from objstore.s3.outputs import DeleteObjectOutput, PutObjectOutput
+from objstore.scheduling.costs import KEY_S, KEYS_PER_REQUEST, REQUEST_S
+from objstore.scheduling.ticket import CURRENT
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys
 from objstore.service.ingest import Ingest
@@ -161,6 +163,8 @@ class MergeService:
                     message = row.message if row.is_internal else error.message or row.message
                     outcomes[index] = MergeOutcome(row.status, row.code, message)
 
+        await CURRENT.get().obey(len(outcomes) // KEYS_PER_REQUEST, may_reject=True)
+        await CURRENT.get().begin_large(len(outcomes) * KEY_S + REQUEST_S)
         async with asyncio.TaskGroup() as group:
             for indexes in by_key.values():
                 group.create_task(run(indexes))

@@ -45,6 +45,7 @@ from objstore.service.copying import CopySources, check_source_size
 from objstore.service.encryption import DataKeys, require_signature, shown_part, stored_part
 from objstore.service.ingest import Ingest
 from objstore.service.linked_copies import LinkedCopies
+from objstore.service.paging import scheduled_page
 from objstore.service.ports import BodySource, Call, Ids
 from objstore.service.quota import judge_room_for_part
 from objstore.service.versions import written_id
@@ -202,12 +203,16 @@ class MultipartService:
         has_checksums = upload.checksum_algorithm is not None
         key = await self._keys.of_upload(upload, request.sse, is_needed=has_checksums)
         limit = request.max_parts
-        parts = await self._catalog.list_parts(
-            call.bucket,
-            request.key,
-            request.upload_id,
-            after=request.part_number_marker,
-            limit=limit + 1,
+        parts = await scheduled_page(
+            lambda rows: self._catalog.list_parts(
+                call.bucket,
+                request.key,
+                request.upload_id,
+                after=request.part_number_marker,
+                limit=rows,
+            ),
+            limit + 1,
+            lambda parts: (len(parts), b""),
         )
         return ListPartsOutput(
             bucket=request.bucket,
@@ -222,12 +227,16 @@ class MultipartService:
         self, call: Call, request: ListMultipartUploadsInput
     ) -> ListMultipartUploadsOutput:
         """List open uploads (s3 rule 5.5)."""
-        page = await self._catalog.list_uploads(
-            call.bucket,
-            prefix=request.query.prefix,
-            delimiter=request.query.delimiter,
-            after=(request.key_marker, request.upload_id_marker),
-            limit=request.query.max_keys,
+        page = await scheduled_page(
+            lambda limit: self._catalog.list_uploads(
+                call.bucket,
+                prefix=request.query.prefix,
+                delimiter=request.query.delimiter,
+                after=(request.key_marker, request.upload_id_marker),
+                limit=limit,
+            ),
+            request.query.max_keys,
+            lambda page: (len(page.uploads) + len(page.common_prefixes), b""),
         )
         return ListMultipartUploadsOutput(
             request, page.uploads, page.common_prefixes, page.is_truncated, page.last_marker

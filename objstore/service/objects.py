@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from functools import partial
+from itertools import islice
 from urllib.parse import quote
 
 import msgspec
@@ -22,6 +23,7 @@ from objstore.model.errors import (
     NoSuchVersion,
     NotModified,
     ObjstoreError,
+    Unavailable,
 )
 from objstore.model.instant import Instant
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId, is_version_id
@@ -55,6 +57,8 @@ from objstore.s3.outputs import (
     PostObjectOutput,
     PutObjectOutput,
 )
+from objstore.scheduling.costs import KEY_S, KEYS_PER_REQUEST, SMALL_S_MAX
+from objstore.scheduling.ticket import CURRENT
 from objstore.service.encryption import (
     DataKeys,
     require_signature,
@@ -75,6 +79,7 @@ from objstore.tasks import gather
 __all__ = ["ObjectService", "ObjectStream"]
 
 _DELETES_AT_ONCE = 64
+_SHARED_DELETES_AT_ONCE = 32
 _SINGLE_PART = 1
 _ANY_WRITE = Conditions()
 _ANY_READ = ReadConditions()
@@ -167,18 +172,26 @@ class ObjectService:
         entries = request.entries
         bypasses = request.bypass_governance and has_object_lock(call.bucket)
         results: list[DeleteResult | None] = [None] * len(entries)
-        left = iter(_in_order(entries))
+        ticket, left = CURRENT.get(), iter(_in_order(entries))
+
+        async def delete(indexes: Sequence[int]) -> None:
+            for index in indexes:
+                if index != indexes[0]:
+                    await ticket.turn(KEY_S)
+                results[index] = await self._delete_entry(call, entries[index], bypasses=bypasses)
+
+        await ticket.obey(len(entries) // KEYS_PER_REQUEST, may_reject=True)
+        if len(entries) * KEY_S > SMALL_S_MAX:
+            await ticket.begin_large(KEY_S)
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
         at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
-
-        async def delete() -> None:
-            for indexes in left:
-                for index in indexes:
-                    results[index] = await self._delete_entry(
-                        call, entries[index], bypasses=bypasses
-                    )
-
-        await gather(delete() for _ in range(min(at_once, len(entries))))
+        while groups := list(
+            islice(left, _SHARED_DELETES_AT_ONCE if ticket.is_shared else at_once)
+        ):
+            await ticket.turn(len(groups) * KEY_S)
+            if ticket.is_abandoned():
+                raise Unavailable("the client closed the connection before all keys were deleted")
+            await gather(map(delete, groups))
         return DeleteObjectsOutput([r for r in results if r is not None], request.is_quiet)
 
     async def get_object_attributes(

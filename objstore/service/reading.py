@@ -16,6 +16,7 @@ from objstore.encryption.cipher import ChunkCipher, DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import InvariantError, UnreadableData
+from objstore.model.limits import MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import (
     BucketRecord,
@@ -26,6 +27,8 @@ from objstore.model.objects import (
     PartsBody,
 )
 from objstore.replication.store import DataStore
+from objstore.scheduling.costs import READ_BYTE_S, SMALL_BYTES_MAX
+from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import Buffer
 
 __all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
@@ -84,8 +87,10 @@ class ObjectReader:
     async def at_once(
         self, version: ObjectVersion, start: int, length: int, key: DataKey | None
     ) -> Buffer | None:
-        """Return the bytes if they are inline or one piece on the drives, else None."""
+        """Return the bytes if they are inline or one piece on the drives, else None. Raises `SlowDown`."""
         body = version.body
+        if length > SMALL_BYTES_MAX:
+            await CURRENT.get().begin_large(min(length, MIB) * READ_BYTE_S)
         if isinstance(body, PartsBody):
             return None if length else b""
         decryptor = None

@@ -43,7 +43,7 @@ def web_of(node):
         settings=SETTINGS,
         control=node.control,
         catalog=node.catalog,
-        data=SimpleNamespace(upload_block_bytes=lambda: SETTINGS.storage.block_bytes),
+        data=None,
         ids=Ids(os.urandom),
         clock=Clock(),
         trusted_time=None,

@@ -22,6 +22,7 @@ from objstore.api.edge import Edge
 from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
+from objstore.api.spool import SpoolFile
 from objstore.api.website import Websites
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
@@ -43,13 +44,13 @@ from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
-from objstore.scheduling.accounts import Accounts
+from objstore.scheduling.ticket import Scheduler
 from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
 from objstore.server.gateway.query_actions import Actions, open_ldap, query_actions
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
-from objstore.server.http.memory_limit import limit_uploads
+from objstore.server.process.memory_plan import plan_memory
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.gated_catalog import GatedCatalog
@@ -58,6 +59,7 @@ from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
 from objstore.service.targets import TargetRegistry
+from objstore.storage.layout import TMP_NAME
 
 if TYPE_CHECKING:
     from objstore.iceberg.files import ObjectServices
@@ -106,13 +108,12 @@ class Gateway(Struct, frozen=True):
     parts: GatewayParts
     instruments: Instruments
     ldap: LdapAccess
-    accounts: Accounts
-    """Must be the object to which the scheduler reports."""
+    scheduler: Scheduler
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""
         wrap = self.instruments.wrap
-        s3 = wrap(limit_uploads(self.pipeline, settings, self.parts.data.upload_block_bytes), "s3")
+        s3 = wrap(self.pipeline, "s3")
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
@@ -245,7 +246,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             parts,
             instruments,
             ldap,
-            Accounts(),
+            pipeline.scheduler,
         )
 
 
@@ -299,6 +300,8 @@ def _pipeline(
         find_encryption=services.applied_encryption.find,
         hash_pool=hash_pool,
         host_id=parts.host_id,
+        scheduler=Scheduler(plan_memory(parts.settings).requests_bytes),
+        spools=SpoolFile([directory / TMP_NAME for directory in parts.settings.storage.dirs]),
         public_url=parts.settings.listen.public_url,
     )
     pipeline.extra_headers = services.bucket_replication.with_status(services.lifecycle.headers)

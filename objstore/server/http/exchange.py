@@ -19,6 +19,8 @@ import structlog
 from uvicorn.protocols.http.flow_control import FlowControl
 
 from objstore.model.errors import ClientDisconnected, InvariantError, check
+from objstore.scheduling.ticket import CURRENT
+from objstore.server.http.capacity import COUNTED_BYTES_MIN
 from objstore.server.http.head import HeadDate, render_error, render_head
 from objstore.service.ports import Buffer
 
@@ -68,6 +70,8 @@ class Connection(Protocol):
 
     def answer_complete(self, exchange: Exchange) -> None: ...
 
+    def count_memory(self, *, written_bytes: int) -> None: ...
+
 
 class Exchange:
     """The state of one request and its response. The application gets `receive` and `send`."""
@@ -84,7 +88,9 @@ class Exchange:
         "body_bytes_buffered",
         "body_complete",
         "body_end",
+        "buffer_bytes_max",
         "expects_continue",
+        "is_being_read",
         "is_disconnected",
         "keep_alive",
         "response_complete",
@@ -104,12 +110,13 @@ class Exchange:
         self._connection = connection
         self.app = app
         self.scope = scope
-        self.keep_alive = self.expects_continue = False
+        self.keep_alive = self.expects_continue = self.is_being_read = False
         self.is_disconnected = self.body_complete = self._body_told = False
         self.response_started = self.response_complete = False
         self.body_end: str | None = None
         self._chunks: list[bytes] = []
         self.body_bytes_buffered = 0
+        self.buffer_bytes_max = BODY_BUFFER_BYTES
         self._waiter: asyncio.Future[None] | None = None
         self._head = b""
         """The response head, until it is written together with the first body bytes."""
@@ -125,7 +132,7 @@ class Exchange:
         """Buffer received body bytes, and pause reading when the buffer is full."""
         self._chunks.append(data)
         self.body_bytes_buffered += len(data)
-        if self.body_bytes_buffered >= BODY_BUFFER_BYTES:
+        if self.body_bytes_buffered >= self.buffer_bytes_max:
             self._connection.flow.pause_reading()
         if self._waiter is not None:
             self._wake()
@@ -196,6 +203,7 @@ class Exchange:
 
     async def receive(self) -> dict[str, Any]:
         """Return the next piece of the body, or `http.disconnect` with its cause."""
+        self.is_being_read = True
         if self.expects_continue and not self.response_started:
             self.expects_continue = False
             # An empty body is waited for, too: botocore takes the next answer on the connection for headers if it gets
@@ -213,6 +221,7 @@ class Exchange:
             if self._waiter is not None:
                 raise InvariantError("two tasks receive the body of one request")
             self._connection.resume_reading()
+            CURRENT.get().rest()
             self._waiter = self._connection.loop.create_future()
             try:
                 await self._waiter
@@ -256,7 +265,10 @@ class Exchange:
             await self._send_in_slices(memoryview(body), more=more)
             return
         self._write(body, more=more)
+        if len(body) > COUNTED_BYTES_MIN:
+            self._connection.count_memory(written_bytes=len(body))
         if self._connection.flow.write_paused:
+            CURRENT.get().rest()
             await self._connection.flow.drain()
 
     async def _send_in_slices(self, body: memoryview, *, more: bool) -> None:

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
+import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, cast
@@ -20,8 +21,9 @@ from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
 from objstore.model.instant import Clock
+from objstore.server.http.capacity import ConnectionLimits
 from objstore.server.http.head import HeadDate
-from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
+from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
 
 __all__ = ["AsgiApp", "Listener"]
@@ -79,12 +81,13 @@ class Listener:
         settings: ListenSettings,
         *,
         tls: ssl.SSLContext | None = None,
+        buffer_bytes: int = sys.maxsize,
     ) -> None:
         self._config = _config_of(app)
         self._without_tls = _config_of(refuse_http)
         self._state = ServerState()
         self._state.connections = _Connections(self._report_count)
-        self._limits = ConnectionLimits(settings)
+        self._limits = ConnectionLimits(settings, buffer_bytes)
         self._tls = tls
         self._sockets: list[socket.socket] = []
         self._opening: dict[asyncio.Task[None], socket.socket] = {}

@@ -2,7 +2,7 @@
 
 It adds the following to its base class:
 - Malformed HTTP, oversized heads and excess connections get S3 error documents. At the connection limit, the connection that has
-  been idle longest is closed first.
+  been idle longest is closed first, and health probes are still answered.
 - A body that the application did not read is never parsed as the next request. A short remainder is read and dropped. Otherwise
   the connection closes after a bounded linger, so the client can still read the error (s3 rule 9.2).
 - Timeouts apply to the head as a whole (not per byte), to the idle time between requests, and to a stalled transfer.
@@ -20,7 +20,6 @@ import socket
 import sys
 from collections import deque
 from contextlib import suppress
-from time import monotonic
 from typing import Any, Final, cast
 
 import httptools
@@ -32,16 +31,16 @@ from uvicorn.protocols.utils import get_local_addr, get_remote_addr
 from uvicorn.server import ServerState
 
 from objstore import machine
-from objstore.clock import SystemClock
-from objstore.config.settings import ListenSettings
+from objstore.api.app import is_health_probe
 from objstore.model.limits import KIB, MIB
+from objstore.scheduling.ticket import CLIENT
+from objstore.server.http.capacity import COUNTED_BYTES_MIN, ConnectionLimits, ConnectionMemory
 from objstore.server.http.exchange import DRAIN_BYTES_MAX, BodyEnd, Exchange
-from objstore.server.http.head import HeadDate, render_error
-from objstore.server.http.proxies import TrustedProxies
-from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_host
+from objstore.server.http.head import render_error
+from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_crowd, refuse_host
 from objstore.server.http.request_lines import decoded_path, escape_line, origin_form, part_end
 
-__all__ = ["ConnectionLimits", "HttpProtocol", "queue_bytes"]
+__all__ = ["HttpProtocol"]
 
 HEAD_BYTES_MAX = 64 * KIB
 """Bound of a request head in memory. The S3 limit (8 KiB, rule 1.6.6) is the application's, with S3's own answer.
@@ -53,37 +52,18 @@ TARGET_BYTES_MAX = 16 * KIB
 LINGER_BYTES_MAX = 64 * MIB
 LINGER_S = 5.0
 REFUSALS_MAX = 64
-"""Connections beyond the limit that are told so at the same time; the next ones are just closed."""
+"""Connections beyond the limit that are open at the same time. The next one replaces the oldest."""
+SURPLUS_HEAD_S = 1.0
+CROWDED_IDLE_S = 1.0
+"""How long idle connections are kept while memory is short."""
 
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 _log = structlog.get_logger("objstore.http")
-QUEUE_BYTES_MAX: Final = 1 * MIB
-"""One piece of a block, so that reading and sending overlap."""
-QUEUE_BYTES_MIN: Final = 64 * KIB
+QUEUE_BYTES: Final = 64 * KIB
+"""The response bytes that a connection queues before the application has to wait. The kernel queues more."""
 TLS_WRITE_BYTES_MAX: Final = 256 * KIB
 """Bytes that are encrypted at once. The TLS layer copies them three times, which is cheap while they fit in the L2 cache."""
-_SHARED_BYTES: Final = 128 * MIB
-
-
-class ConnectionLimits:
-    """What all connections of a listener share: their bounds, the rendered date and the time of the last sweep."""
-
-    __slots__ = ("connections_max", "date", "head_s", "idle_s", "now_s", "proxies", "stall_s")
-
-    def __init__(self, settings: ListenSettings) -> None:
-        self.connections_max = settings.connections_max
-        self.idle_s = settings.idle_timeout_s
-        self.head_s = settings.head_timeout_s
-        self.stall_s = settings.stall_timeout_s
-        self.proxies = TrustedProxies(settings.trusted_proxies)
-        self.date = HeadDate(SystemClock())
-        self.now_s = monotonic()
-
-    def tick(self) -> float:
-        """Take the time for the coming second; deadlines are that exact."""
-        self.now_s = monotonic()
-        return self.now_s
 
 
 def _has_valid_host(scope: dict[str, Any]) -> bool:
@@ -104,8 +84,8 @@ class HttpProtocol(HttpToolsProtocol):
         "_answering", "_bare_bytes", "_begun", "_body_left", "_deadline_s", "_fed_bytes", "_following", "_framing_of_body",
         "_idle", "_is_at_end", "_is_deaf", "_is_from_proxy", "_is_in_head", "_is_in_message", "_is_lingering", "_is_reframing",
         "_line_is_open", "_linger_bytes", "_moved_mark", "_moved_s", "_scope_template", "_unread_after", "app", "cycle", "date",
-        "flow", "headers", "is_retiring", "limits", "loop", "parser", "pipeline", "server_state", "tasks", "transport", "url",
-        "write_bytes_max",
+        "flow", "headers", "is_retiring", "limits", "loop", "memory", "parser", "pipeline", "server_state", "tasks", "transport",
+        "url", "write_bytes_max",
     )  # fmt: skip
 
     # Our exchange takes the place of uvicorn's; transport and cycle are missing before the first connection and request.
@@ -163,13 +143,14 @@ class HttpProtocol(HttpToolsProtocol):
         tls = transport.get_extra_info("ssl_object")
         if tls is not None:
             self.write_bytes_max = TLS_WRITE_BYTES_MAX
-        high = min(queue_bytes(len(self.connections)), self.write_bytes_max)
-        transport.set_write_buffer_limits(high=high)
-        surplus = len(self.connections) - self.limits.connections_max
+        transport.set_write_buffer_limits(high=QUEUE_BYTES)
+        limits = self.limits
+        self.memory = ConnectionMemory(limits, is_tls=tls is not None)
+        is_full = len(self.connections) - len(limits.surplus) >= limits.connections_max
         self.connections.add(self)
-        if surplus >= 0 and not self._make_room():
-            self._refuse_connection(surplus)
-            return
+        is_surplus = (is_full or limits.is_out_of_memory) and not self._make_room()
+        if is_surplus:
+            self._become_surplus()
         client = get_remote_addr(transport)
         self._is_from_proxy = self.limits.proxies.trusts(client)
         self.scheme = "http" if tls is None else "https"
@@ -184,11 +165,12 @@ class HttpProtocol(HttpToolsProtocol):
             "server": get_local_addr(transport),
             "client": client,
             "root_path": "",
+            CLIENT: self,
         }
         connected = transport.get_extra_info("socket")
         if connected is not None and connected.family != socket.AF_UNIX:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._deadline_s = self.limits.now_s + self.limits.head_s
+        self._deadline_s = limits.now_s + (SURPLUS_HEAD_S if is_surplus else limits.head_s)
 
     def _make_room(self) -> bool:
         """Cut the connection that has waited for a whole request longest; tell whether there is one."""
@@ -205,6 +187,7 @@ class HttpProtocol(HttpToolsProtocol):
         return (
             not (self._is_deaf or self.transport.is_closing())
             and self._unread_after is None
+            and self not in self.limits.surplus
             and (exchange is None or exchange.response_complete)
         )
 
@@ -212,15 +195,54 @@ class HttpProtocol(HttpToolsProtocol):
         is_in_head = self._is_in_message or self.cycle is None
         return self._deadline_s - (self.limits.head_s if is_in_head else self.limits.idle_s)
 
-    def _refuse_connection(self, surplus: int) -> None:
-        if surplus >= REFUSALS_MAX:
-            self.transport.abort()
-        else:
-            self._refuse(503, "SlowDown", "Please reduce your request rate: too many connections.")
+    def _become_surplus(self) -> None:
+        surplus = cast("dict[HttpProtocol, None]", self.limits.surplus)
+        if len(surplus) >= REFUSALS_MAX:
+            oldest = next((other for other in surplus if other.is_ending), next(iter(surplus)))
+            del surplus[oldest]
+            oldest.transport.abort()
+        surplus[self] = None
+
+    def has_left(self) -> bool:
+        """Return whether the client has closed the connection, which the transport does not notice while it is not reading."""
+        if self._is_at_end or self.parser is None:
+            return True
+        connected = self.transport.get_extra_info("socket") if self.flow.read_paused else None
+        return connected is not None and machine.has_hung_up(connected.fileno())
+
+    def is_crowded(self) -> bool:
+        limits = self.limits
+        if limits.is_short_of_connections(len(self.tasks)):
+            return True
+        return limits.is_short_of_memory and (self.memory.is_large or self._body_left > 0)
+
+    def count_memory(self, *, read_bytes: int = 0, written_bytes: int = 0) -> None:
+        """Count the buffers. While memory is short, buffer less, and end connections that have large buffers."""
+        exchange, limits = self.cycle, self.limits
+        if exchange is None or exchange.response_complete:
+            self.memory.count(read_bytes=read_bytes, written_bytes=written_bytes)
+            return
+        if self.flow.read_paused:
+            read_bytes = sys.maxsize  # The TLS layer fills its buffers now.
+        body_bytes = exchange.body_bytes_buffered
+        has_grown = self.memory.count(
+            body_bytes, read_bytes=read_bytes, written_bytes=written_bytes
+        )
+        if not limits.is_short_of_memory:
+            return
+        exchange.buffer_bytes_max = COUNTED_BYTES_MIN
+        if self.scheme == "https":
+            exchange.keep_alive = False
+        if body_bytes >= COUNTED_BYTES_MIN:
+            self.flow.pause_reading()
+            if has_grown and limits.is_out_of_memory and not exchange.is_being_read:
+                self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature of asyncio
         """Tell everybody who waits that the client is gone."""
         self.connections.discard(self)
+        self.limits.surplus.pop(self, None)
+        self.memory.release()
         for exchange in (self._begun, self.cycle, *self.pipeline):
             if exchange is not None and not exchange.response_complete:
                 exchange.disconnect()
@@ -232,6 +254,7 @@ class HttpProtocol(HttpToolsProtocol):
         # Break the reference cycles, or the TLS buffers would stay allocated until the next garbage collection.
         self.parser = None  # type: ignore[assignment]  # not used again
         self.cycle = self._begun = None
+        self._scope_template = {}
 
     def eof_received(self) -> bool:  # type: ignore[override]  # asyncio's meaning, which uvicorn leaves out
         """Answer what was asked, and let that be the last; return whether the transport stays open for it.
@@ -249,6 +272,10 @@ class HttpProtocol(HttpToolsProtocol):
 
     def expire(self, now_s: float) -> None:
         """Enforce the time limits; called about once a second."""
+        if self.memory.is_large:
+            self.count_memory()
+        if self.limits.is_short_of_memory and self.waits_for_request:
+            self._deadline_s = min(self._deadline_s, now_s + CROWDED_IDLE_S)
         if now_s > self._deadline_s:
             self._time_out(now_s)
             return
@@ -352,6 +379,8 @@ class HttpProtocol(HttpToolsProtocol):
             return
         if self._bare_bytes > HEAD_BYTES_MAX and self._is_in_message:
             self._refuse_head()
+        elif len(data) > COUNTED_BYTES_MIN or self.flow.read_paused:
+            self.count_memory(read_bytes=len(data))
 
     def _parse_in_parts(self, data: bytes) -> None:
         """Feed the parser, so that each request line in which there are raw bytes begins a part."""
@@ -426,6 +455,9 @@ class HttpProtocol(HttpToolsProtocol):
         if scope["http_version"] == "1.1":
             exchange.keep_alive = self.parser.should_keep_alive() and not self.is_retiring
             exchange.expects_continue = b"expect" in by_name and _expects_continue(self.headers)
+        if self.limits.surplus and self in self.limits.surplus:
+            exchange.keep_alive = False
+            exchange.app = exchange.app if is_health_probe(scope) else refuse_crowd
         if previous is None or previous.response_complete:
             self._begin(exchange)
         else:
@@ -617,13 +649,3 @@ class HttpProtocol(HttpToolsProtocol):
             render_error(status, code, message, self.limits.date, is_head_request=is_head_request)
         )
         self._linger()
-
-
-def queue_bytes(connections_count: int) -> int:
-    """Return the response bytes that a new connection may queue before the application has to wait.
-
-    Slow clients keep their queues full, so the limit falls with the number of open connections. Instead of 1 MiB each,
-    128 connections hold 128 MiB in total, and 4,096 hold about 600 MiB.
-    """
-    share = _SHARED_BYTES // (connections_count + 1)
-    return max(QUEUE_BYTES_MIN, min(QUEUE_BYTES_MAX, share))

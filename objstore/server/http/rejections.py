@@ -50,8 +50,8 @@ async def refuse_start(_scope: Any, _receive: Any, send: _Send) -> None:
 
 
 async def refuse_crowd(_scope: Any, _receive: Any, send: _Send) -> None:
-    """Answer, in the place of the application, an upload that found no room in memory."""
-    await _refuse(send, 503, "SlowDown", "Please reduce your request rate: too many uploads.")
+    """Answer, in the place of the application, a request that found no room."""
+    await _refuse(send, 503, "SlowDown", "Please reduce your request rate: too many connections.")
 
 
 async def _refuse(

@@ -38,6 +38,7 @@ from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
+from objstore.server.process.memory_plan import plan_memory
 from objstore.server.request_path import Process, new_ids, open_request_path
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.channel import ChannelReceiver
@@ -97,7 +98,9 @@ async def _run(
             if listen.tls_cert and listen.tls_key
             else None
         )
-        listener = Listener(app, listen, tls=tls)
+        listener = Listener(
+            app, listen, tls=tls, buffer_bytes=plan_memory(settings).connections_bytes
+        )
         listener.use_clock(process.clock)
         stack.enter_context(closing(channel)).start(listener)
         _register(router, process, listener, lambda: reload_certificate(tls, settings), drained)
@@ -153,7 +156,7 @@ async def _open(
     )
     gateway = path.gateway
     gather_from_main(router, gateway.refused, context.main)
-    report_to_main(router, gateway.accounts, context.main, context.name)
+    report_to_main(router, gateway.scheduler.accounts, context.main, context.name)
     propagate_through_main(router, path, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)

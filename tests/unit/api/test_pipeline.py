@@ -11,6 +11,7 @@ import pytest
 
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
+from objstore.api.spool import SpoolFile
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.model.cors import CorsRule
@@ -20,6 +21,7 @@ from objstore.s3 import xml
 from objstore.s3.cors import Grant
 from objstore.s3.outputs import EmptyOutput
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.scheduling.ticket import Scheduler
 from objstore.service.identities import Identities, UserEntry
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
@@ -97,6 +99,8 @@ class Application:
             find_encryption=None,
             hash_pool=self.pool,
             host_id=bytes(range(24)),
+            scheduler=Scheduler(),
+            spools=SpoolFile(),
             public_url="https://public.example/",
         )
 

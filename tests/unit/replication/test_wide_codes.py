@@ -98,7 +98,6 @@ def test_a_download_reads_k_shards_of_a_block_at_once(cluster, body, read_all, d
             assert len(cluster.reads) == 6 * WIDE.k
             assert sum(drive in LOCAL for drive, _ in cluster.reads) == 6 * len(LOCAL)
             assert offline or max(count for _, count in cluster.reads) == WIDE.k
-            assert store._lent_bytes == 0
 
     anyio.run(story)
 
@@ -128,10 +127,9 @@ def test_many_downloads_read_fewer_shards_at_once(cluster, body, data_id, monkey
             stalled = [store.read(extent, 0, BLOCK_BYTES) for _ in range(20)]
             for download in stalled:
                 await anext(download)
-            assert store._lent_bytes <= 2 * BLOCK_BYTES + 20 * BLOCK_BYTES // WIDE.k
+            assert len(cluster.reads) < 20 * WIDE.k // 2
             for download in stalled:
                 await download.aclose()
-            assert store._lent_bytes == 0
 
     anyio.run(story)
 

@@ -12,7 +12,8 @@ from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
-from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
+from objstore.server.http.capacity import ConnectionLimits
+from objstore.server.http.protocol import HttpProtocol
 
 
 class RecordingTransport(asyncio.Transport):

@@ -190,7 +190,7 @@ def test_http_on_a_port_with_tls_is_told_so(tmp_path) -> None:
 
 @pytest.mark.parametrize("is_tls", [False, True])
 @pytest.mark.parametrize("is_in_flight", [False, True])
-@pytest.mark.parametrize("size", [2, 200_000])
+@pytest.mark.parametrize("size", [2, 64_000])
 def test_drain_sends_every_response_and_does_not_wait_for_the_client_to_close(
     tls_files, is_tls, is_in_flight, size
 ) -> None:
@@ -210,10 +210,10 @@ def test_drain_sends_every_response_and_does_not_wait_for_the_client_to_close(
         tls = load_tls(tls_files.cert, tls_files.key) if is_tls else None
         listener = Listener(app, ListenSettings(), tls=tls)
         (bound,) = bind(Address("127.0.0.1", 0))
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16_384)
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
         await listener.start([bound])
         client = socket.socket()
-        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         client.settimeout(60)
         if is_tls:
             context = ssl.create_default_context(cafile=tls_files.authority)

@@ -624,8 +624,14 @@ def test_connections_beyond_the_limit_are_told_to_slow_down(connect) -> None:
         first = connect(slow, connections_max=1)
         await first.send(GET)
         second = connect(hello, connections_max=1)
+        await second.send(GET)
         assert second.statuses == [503]
         assert b"<Code>SlowDown</Code>" in second.output
+        assert second.transport.is_closing()
+        for path in (b"/_/health/live", b"/minio/health/ready"):
+            probe = connect(hello, connections_max=1)
+            await probe.send(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % path + GET)
+            assert probe.statuses == [200]
         gate.set()
         await first.settle()
         assert first.statuses == [200]

@@ -1,0 +1,103 @@
+"""The scheduling steps of the S3 pipeline: a request waits for its first turn, and later for its rate limits and memory."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import Final
+
+from objstore.api.exchange import Exchange
+from objstore.model.errors import SlowDown
+from objstore.model.limits import KIB, MIB
+from objstore.s3.operation import BodyKind, Operation
+from objstore.s3.request import S3Request
+from objstore.scheduling.costs import REQUEST_S, SMALL_BYTES_MAX
+from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
+
+__all__ = ["Admission", "body_memory"]
+
+_UNCOUNTED_BYTES_MAX: Final = 16 * KIB
+"""A body up to this size counts as a part of its connection."""
+_UPLOAD_BYTES: Final = 128 * KIB
+"""What an upload holds beside its blocks."""
+_UNSIZED_UPLOAD_BYTES: Final = 1 * MIB
+"""Its first bytes are buffered to choose a scheme."""
+_XML_TIMES: Final = 12
+"""The size of a parsed document, as a multiple of its text."""
+_TEXT_TIMES: Final = 3
+_STALE_S: Final = 0.25
+_NO_BODY: Final = BodyKind.NONE
+_STREAM: Final = BodyKind.STREAM
+
+
+class Admission:
+    """Opens and closes the tickets of requests.
+
+    A step that need not wait returns None, which costs less than a coroutine. Otherwise it returns the wait, whose result is
+    whether it took so long that the request must be authorized again. A wait raises `SlowDown`.
+    """
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+
+    def begin(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
+        """Take the first turn of an authenticated request."""
+        if exchange.ticket is not None:
+            return None
+        request, operation, is_large = exchange.request, exchange.operation, False
+        if request is not None and operation is not None and operation.body is not _NO_BODY:
+            small_max = SMALL_BYTES_MAX if operation.body is _STREAM else _UNCOUNTED_BYTES_MAX
+            is_large = (_length(request) or 0) > small_max
+        lane = self._scheduler.lane_of(tenant, is_large=is_large)
+        exchange.ticket = ticket = Ticket(self._scheduler, lane, exchange.scope.get(CLIENT))
+        exchange.ticket_token = CURRENT.set(ticket)
+        return None if ticket.try_begin(REQUEST_S) else self._wait(ticket, tenant, bucket)
+
+    def obey_limits(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
+        """Count an authorized request toward its rate limits."""
+        ticket = exchange.ticket
+        if ticket is None or ticket.account is not None:
+            return None
+        ticket.account = account = self._scheduler.accounts.of(tenant, bucket)
+        return _wait_for_limits(ticket) if account.is_limited else None
+
+    def end(self, exchange: Exchange, ticket: Ticket) -> None:
+        ticket.report(0, 1, exchange.error_code == "SlowDown")
+        ticket.close()
+        CURRENT.reset(exchange.ticket_token)
+
+    async def _wait(self, ticket: Ticket, tenant: str, bucket: str) -> bool:
+        try:
+            await ticket.begin(REQUEST_S)
+        except SlowDown:
+            ticket.account = self._scheduler.accounts.of(tenant, bucket)  # only to count it
+            raise
+        return ticket.waited_s > _STALE_S
+
+
+async def _wait_for_limits(ticket: Ticket) -> bool:
+    await ticket.obey(1, may_reject=True)
+    await ticket.turn(REQUEST_S)
+    ticket.charge(-REQUEST_S)
+    return ticket.waited_s > _STALE_S
+
+
+def body_memory(request: S3Request, operation: Operation) -> int:
+    """Return the bytes to reserve before the body is read."""
+    length = _length(request)
+    if length is not None and length <= _UNCOUNTED_BYTES_MAX:
+        return 0
+    if operation.body is _STREAM:
+        if length is None or operation.is_signed_in_form:
+            return _UNSIZED_UPLOAD_BYTES
+        return 2 * length if length <= SMALL_BYTES_MAX else _UPLOAD_BYTES
+    times = _XML_TIMES if operation.body is BodyKind.XML else _TEXT_TIMES
+    return times * min(length or operation.body_bytes_max, operation.body_bytes_max)
+
+
+def _length(request: S3Request) -> int | None:
+    """Return the length of the body, or None if only its end will tell."""
+    headers = request.headers
+    length = headers.get("content-length") or headers.get("x-amz-decoded-content-length", "")
+    if length.isascii() and length.isdigit():
+        return int(length[-20:])
+    return None if "transfer-encoding" in headers else 0

@@ -1,0 +1,32 @@
+"""How one process divides its memory. It follows the container's limit, because a container that exceeds it is killed."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from objstore.config.settings import Settings
+from objstore.model.limits import MIB
+from objstore.server.process.resource_limits import memory_limit, resource_limits
+
+__all__ = ["MemoryPlan", "plan_memory"]
+
+_PROCESS_BYTES: Final = 150 * MIB
+"""What a process needs whatever it serves: code, caches and jobs."""
+_LEFT_BYTES_MIN: Final = 64 * MIB
+_REQUESTS_SHARE: Final = 0.45
+_CONNECTIONS_SHARE: Final = 0.35
+"""The rest covers errors of the estimates and fragmentation."""
+
+
+class MemoryPlan(NamedTuple):
+    """The bytes for the transfers of requests, and for the buffers of connections."""
+
+    requests_bytes: int
+    connections_bytes: int
+
+
+def plan_memory(settings: Settings) -> MemoryPlan:
+    """Without a limit, the processes share half of the machine's memory."""
+    total = memory_limit() or resource_limits().memory_bytes // 2
+    left = max(_LEFT_BYTES_MIN, total // max(1, settings.workers) - _PROCESS_BYTES)
+    return MemoryPlan(int(left * _REQUESTS_SHARE), int(left * _CONNECTIONS_SHARE))
