@@ -241,9 +241,10 @@ def retries(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     yield share_of("impatient: share of patient", found[1], found[0], GOODPUT_SHARE_MIN)
 
 
-def share_of(label: str, rate: float, base: float, minimum: float) -> Figure:
-    text = f"{rate / base:.0%}" if base else "unknown"
-    return Figure(label, text, f">= {minimum:.0%}", rate >= minimum * base > 0)
+def share_of(label: str, rate: float | None, base: float | None, minimum: float) -> Figure:
+    if rate is None or not base:
+        return Figure(label, "unknown", f">= {minimum:.0%}", is_met=False)
+    return Figure(label, f"{rate / base:.0%}", f">= {minimum:.0%}", rate >= minimum * base)
 
 
 def memory(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
@@ -290,19 +291,15 @@ def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     def count() -> int:
         return store.count_on_last_drive("heavy/scans")
 
-    async def measure(crowd: Crowd) -> float:
-        """Return the rate from 10% of the objects to 90%, or to the time limit."""
+    async def measure(crowd: Crowd) -> float | None:
+        """Start the crowd when the rebuild runs. Return the rate from then until 90% of the objects, or the time limit."""
+        try:
+            await until(lambda: count() >= 0.05 * objects, "", REBUILD_START_TIMEOUT_S, every_s=0.2)
+        except TimeoutError:
+            print(store.log_tail(), file=sys.stderr)
+            return None
         async with running(crowd):
-            try:
-                await until(
-                    lambda: count() >= 0.1 * objects, "", REBUILD_START_TIMEOUT_S, every_s=0.2
-                )
-            except TimeoutError:
-                print(
-                    f"The rebuild stopped at {count()} objects:\n{store.log_tail()}",
-                    file=sys.stderr,
-                )
-                return 0.0
+            await asyncio.sleep(0.1 * args.seconds)
             started_s, before = time.monotonic(), count()
             while True:
                 await asyncio.sleep(0.2)
@@ -313,12 +310,10 @@ def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     found = {}
     for title, crowd in loads.items():
         store.replace_drive()
-        found[title] = uvloop.run(measure(crowd))
-        yield Figure(f"{title}: objects/s", f"{found[title]:,.0f}")
+        rate = found[title] = uvloop.run(measure(crowd))
+        yield Figure(f"{title}: objects/s", "did not start" if rate is None else f"{rate:,.0f}")
         if title != "idle":
-            yield share_of(
-                f"{title}: share of idle", found[title], found["idle"], REBUILD_SHARE_MIN
-            )
+            yield share_of(f"{title}: share of idle", rate, found["idle"], REBUILD_SHARE_MIN)
 
 
 PARTS = {part.__name__: part for part in (latency, shares, limit, retries, memory, rebuild)}

@@ -137,6 +137,10 @@ class Store:
 
     def replace_drive(self) -> None:
         """Restart the last node with its last directory empty."""
+        # If MinIO is killed while it heals, its next healing starts a minute late.
+        marker = self._last_drive() / ".minio.sys/buckets/.healing.bin"
+        with contextlib.suppress(TimeoutError):
+            wait_until(lambda: not marker.exists(), timeout_s=60)
         self.stop(self.shape.nodes - 1)
         wipe(self._last_drive())
         self.start()
