@@ -34,6 +34,7 @@ class SubjectLoad(msgspec.Struct, frozen=True):
     name: str
     account: str
     requests_per_s: float
+    """Without the rejected ones."""
     bytes_per_s: float
     time_percent: float
     """Its share of the estimated server time of all requests."""
@@ -91,8 +92,7 @@ def load_operation(
 
 def _row(subject: Subject, account: str, usage: Usage, total: Usage) -> SubjectLoad:
     # A long transfer can be the only work in the window, and counts as one request.
-    requests = max(usage.requests + usage.shed, 1 / WINDOW_S)
+    wait_ms = 1000 * usage.waited_s / max(usage.requests, 1 / (WINDOW_S + 1))
     percent = 100 * usage.cost_s / (total.cost_s or 1)
-    wait_ms = 1000 * usage.waited_s / requests
-    figures = usage.requests, usage.size_bytes, percent, wait_ms, usage.shed
+    figures = max(0, usage.requests - usage.shed), usage.size_bytes, percent, wait_ms, usage.shed
     return SubjectLoad(subject.kind, subject.name, account, *(round(one, 2) for one in figures))

@@ -76,7 +76,7 @@ class Account:
     def record(
         self, requests: int, size_bytes: int, cost_s: float, waited_s: float, shed: int = 0
     ) -> None:
-        """Count finished work. `waited_s` includes the time in `pace`, and `shed` its rejections."""
+        """Count finished work. `waited_s` includes the time in `pace`. `shed` says how many of the requests were rejected."""
         if (now_s := monotonic()) >= self._until_s:
             self._until_s = int(now_s) + 1
             self._usage = self._accounts.new_usage(self, int(now_s))

@@ -32,6 +32,7 @@ from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
 from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
+from tests.kit.clients.rate_limits import check_rate_limits
 from tests.kit.clients.reports import check_reports
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
@@ -198,6 +199,7 @@ def test_backend(backend, workers, code):
         check_restore(store)
         check_links(store)
         check_website(store)
+        check_rate_limits(store)
         check_reports([scatter(store.client(node, attempts=5)) for node in store.nodes])
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":
