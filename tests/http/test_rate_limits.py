@@ -77,10 +77,10 @@ def test_bad_requests_are_explained_and_store_nothing(run):
 
 
 async def is_limited(root, send, subject):
-    """Return whether a limit of 1 request per second applies. Of 9 at once, it rejects those that would wait too long."""
+    """Return whether a limit of 1 request per second applies. Of 16 at once, it rejects those that would wait too long."""
     await limit(root, *subject, requests_per_s=1)
     statuses = set()
-    for done in asyncio.as_completed([send() for _ in range(9)]):
+    for done in asyncio.as_completed([send() for _ in range(16)]):
         statuses.add((await done).status)
         if 503 in statuses:
             await limit(root, *subject, requests_per_s=None)
