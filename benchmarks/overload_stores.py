@@ -137,10 +137,14 @@ class Store:
 
     def replace_drive(self) -> None:
         """Restart the last node with its last directory empty."""
-        # If MinIO is killed while it heals, its next healing starts a minute late.
-        marker = self._last_drive() / ".minio.sys/buckets/.healing.bin"
+
+        def has_minio_healed() -> bool:
+            log = (self._home / "log").read_text()
+            return log.rfind("Healing of drive") >= log.rfind("Healing drive")
+
+        # If MinIO is killed while it heals, its next healing can start late.
         with contextlib.suppress(TimeoutError):
-            wait_until(lambda: not marker.exists(), timeout_s=60)
+            wait_until(has_minio_healed, timeout_s=20)
         self.stop(self.shape.nodes - 1)
         wipe(self._last_drive())
         self.start()
