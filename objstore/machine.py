@@ -52,6 +52,7 @@ __all__ = [
     "give_back",
     "has_hung_up",
     "is_linux",
+    "limit_unsent_bytes",
     "lower_thread_priority",
     "reserve",
     "resident_bytes",
@@ -224,3 +225,9 @@ def wanted_cpu_s() -> float:
     except OSError:
         waited_ns = 0
     return time.process_time() + waited_ns / 1e9
+
+
+def limit_unsent_bytes(connected: socket.socket, size_bytes: int) -> None:
+    """Bound the bytes that the kernel queues for a slow peer, without bounding those in flight to a distant one."""
+    with suppress(AttributeError, OSError):
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)

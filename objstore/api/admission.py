@@ -10,7 +10,7 @@ from objstore.model.errors import SlowDown
 from objstore.model.limits import KIB, MIB
 from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
-from objstore.scheduling.costs import REQUEST_S, SMALL_BYTES_MAX
+from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
 
 __all__ = ["Admission", "body_memory"]
@@ -24,6 +24,7 @@ _UNSIZED_UPLOAD_BYTES: Final = 1 * MIB
 _XML_TIMES: Final = 12
 """The size of a parsed document, as a multiple of its text."""
 _TEXT_TIMES: Final = 3
+_FIRST_BYTES: Final = 1 * MIB
 _STALE_S: Final = 0.25
 _NO_BODY: Final = BodyKind.NONE
 _STREAM: Final = BodyKind.STREAM
@@ -43,14 +44,17 @@ class Admission:
         """Take the first turn of an authenticated request."""
         if exchange.ticket is not None:
             return None
-        request, operation, is_large = exchange.request, exchange.operation, False
+        request, operation = exchange.request, exchange.operation
+        is_large, cost_s = False, REQUEST_S
         if request is not None and operation is not None and operation.body is not _NO_BODY:
             small_max = SMALL_BYTES_MAX if operation.body is _STREAM else _UNCOUNTED_BYTES_MAX
-            is_large = (_length(request) or 0) > small_max
+            if is_large := (length := _length(request) or 0) > small_max:
+                # Otherwise many uploads would begin before the first ones have work to show.
+                cost_s += min(length, _FIRST_BYTES) * RECEIVED_BYTE_S
         lane = self._scheduler.lane_of(tenant, is_large=is_large)
         exchange.ticket = ticket = Ticket(self._scheduler, lane, exchange.scope.get(CLIENT))
         exchange.ticket_token = CURRENT.set(ticket)
-        return None if ticket.try_begin(REQUEST_S) else self._wait(ticket, tenant, bucket)
+        return None if ticket.try_begin(cost_s) else self._wait(ticket, cost_s, tenant, bucket)
 
     def obey_limits(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
         """Count an authorized request toward its rate limits."""
@@ -65,9 +69,9 @@ class Admission:
         ticket.close()
         CURRENT.reset(exchange.ticket_token)
 
-    async def _wait(self, ticket: Ticket, tenant: str, bucket: str) -> bool:
+    async def _wait(self, ticket: Ticket, cost_s: float, tenant: str, bucket: str) -> bool:
         try:
-            await ticket.begin(REQUEST_S)
+            await ticket.begin(cost_s)
         except SlowDown:
             ticket.account = self._scheduler.accounts.of(tenant, bucket)  # only to count it
             raise

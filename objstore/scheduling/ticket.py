@@ -121,7 +121,7 @@ class Ticket(Request):
 
     def _is_unwelcome(self) -> bool:
         return self.lane.open_count > _CROWD_REQUESTS and bool(
-            self.client and self.client.is_crowded()
+            self.client and self.client.give_way()
         )
 
     def _enlarge(self) -> None:

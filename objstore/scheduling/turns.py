@@ -14,6 +14,7 @@ Waiting steps start in the order of their tenants' recent usage. Both bounds are
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from time import monotonic
 from typing import Final, NamedTuple, Protocol
@@ -35,7 +36,7 @@ _SLICE_ALONE_S: Final = 0.016
 _SLICE_SHARED_S: Final = 0.0005
 _WINDOW_ALONE_S: Final = 0.128
 _WINDOW_SHARED_S: Final = 0.016
-_WINDOW_S_MIN: Final = 0.0002
+_WINDOW_S_MIN: Final = 0.0005
 _EXPRESS_STEPS: Final = 8
 """The small steps of light lanes that may exceed a slice."""
 _HEAD_START_S: Final = 0.15
@@ -47,11 +48,13 @@ _PERIOD_S: Final = 0.125
 _USAGE_KEPT: Final = 0.75
 _LEFT_KEPT: Final = 0.97
 _RECENT_S: Final = 3.0
-_BUSY_SHARE: Final = 0.7
-_EAGER_SHARE: Final = 0.5
-"""A tenant with work in service for this share of the time would do more if its requests finished sooner."""
+_EAGER_STEPS: Final = ((0.7, 0.5), (0.3, 1.5))
+"""Pairs of how busy the process is, and the mean number of steps in service from which a tenant then counts as eager.
+
+An eager tenant would do more if its requests finished sooner. Holding others back for it leaves capacity unused.
+"""
 _AHEAD_RATIO: Final = 1.15
-_WINDOW_STEP: Final = 1.25
+_WINDOW_STEP: Final = 1.4
 
 
 class Client(Protocol):
@@ -59,8 +62,8 @@ class Client(Protocol):
 
     def has_left(self) -> bool: ...
 
-    def is_crowded(self) -> bool:
-        """Return whether this request uses a connection or buffers that its listener is about to run out of."""
+    def give_way(self) -> bool:
+        """Return whether connections or their buffers are short. If so, the request is to be rejected."""
         ...
 
 
@@ -123,7 +126,7 @@ class Turns:
 
     def __init__(self) -> None:
         self.is_shared = False
-        """Whether several lanes were used recently."""
+        """Whether the narrow bounds apply: several lanes were used recently, or clients are giving up."""
         self.charged_s = self.waited_s = 0.0
         self._tenants: dict[str, _Tenant] = {}
         self._waiting: dict[Lane, None] = {}
@@ -227,7 +230,8 @@ class Turns:
     def _window_s(self, lane: Lane) -> float:
         if not self.is_shared:
             return _WINDOW_ALONE_S
-        return min(lane.tenant.window_s, 2 * _WINDOW_SHARED_S / (len(self._waiting) or 1))
+        window_s = min(lane.tenant.window_s, 2 * _WINDOW_SHARED_S / (len(self._waiting) or 1))
+        return window_s if lane is lane.tenant.large else window_s / 2
 
     def _release_soon(self) -> None:
         if not self._is_release_due:
@@ -297,7 +301,7 @@ class Turns:
                 lane.usage_s *= kept
                 lane.left *= left_kept
                 is_used = now - lane.used_at < _RECENT_S
-                used_count += is_used
+                used_count += is_used + (lane.left >= _STORM_CLIENTS)
                 is_needed = is_needed or is_used or lane.open_count > 0
             if not is_needed:
                 del self._tenants[name]
@@ -309,10 +313,10 @@ class Turns:
         A tenant with few connections never waits for a turn. Only shorter queues below the scheduler raise its rate.
         """
         before_s, self._cpu_s = self._cpu_s, machine.wanted_cpu_s()
-        is_busy = self._cpu_s - before_s > _BUSY_SHARE * period_s
-        tenants = self._tenants.values()
-        eager = (one.usage_s for one in tenants if one.served_s > _EAGER_SHARE * period_s)
-        least_s = min(eager, default=None) if is_busy else None
+        tenants, busy = self._tenants.values(), (self._cpu_s - before_s) / period_s
+        steps_min = next((steps for share, steps in _EAGER_STEPS if busy > share), math.inf)
+        eager = (one.usage_s for one in tenants if one.served_s > steps_min * period_s)
+        least_s = min(eager, default=None)
         for tenant in tenants:
             if least_s is not None and tenant.usage_s > _AHEAD_RATIO * least_s:
                 tenant.window_s = max(_WINDOW_S_MIN, tenant.window_s / _WINDOW_STEP)
@@ -325,10 +329,10 @@ def _still_waits(waiter: _Waiter, now: float) -> bool:
     turn, request, _, since, may_reject = waiter
     if turn.done():
         return False
-    if not may_reject or now - since < PATIENCE_S:
+    is_storm = request.lane.left >= _STORM_CLIENTS
+    if not (is_storm or (may_reject and now - since > PATIENCE_S)):
         return True
-    wait_s_max = _STORM_WAIT_S_MAX if request.lane.left >= _STORM_CLIENTS else WAIT_S_MAX
-    if now - since > wait_s_max:
+    if may_reject and now - since > (_STORM_WAIT_S_MAX if is_storm else WAIT_S_MAX):
         turn.set_exception(SlowDown("the request waited too long behind others of its tenant"))
     elif request.client is not None and request.client.has_left():
         turn.set_exception(SlowDown("the client closed the connection while the request waited"))

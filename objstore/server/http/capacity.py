@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from time import monotonic
-from typing import Final
+from typing import Final, Protocol
 
 from objstore.clock import SystemClock
 from objstore.config.settings import ListenSettings
@@ -12,13 +13,20 @@ from objstore.model.limits import KIB
 from objstore.server.http.head import HeadDate
 from objstore.server.http.proxies import TrustedProxies
 
-__all__ = ["COUNTED_BYTES_MIN", "ConnectionLimits", "ConnectionMemory"]
+__all__ = [
+    "COUNTED_BYTES_MIN",
+    "READ_BYTES_MAX",
+    "ConnectionLimits",
+    "ConnectionMemory",
+    "ShortReads",
+]
 
 COUNTED_BYTES_MIN: Final = 16 * KIB
 """Fewer buffered bytes count as a part of the connection."""
-_PLAIN_BYTES: Final = 24 * KIB
-_TLS_BYTES: Final = 64 * KIB
-_TLS_READ_BYTES_MAX: Final = 256 * KIB
+READ_BYTES_MAX: Final = 256 * KIB
+"""What the event loop reads from a socket at once."""
+_PLAIN_BYTES: Final = 12 * KIB
+_TLS_BYTES: Final = 128 * KIB
 _TLS_READ_COPIES: Final = 2.5
 _TLS_WRITE_COPIES: Final = 1.5
 _CROWDED_SHARE: Final = 0.7
@@ -29,8 +37,8 @@ class ConnectionLimits:
     """The bounds of all connections, the rendered date and the time of the last sweep."""
 
     __slots__ = (
-        "buffer_bytes", "buffer_bytes_max", "connections_max", "date", "head_s", "idle_s", "now_s", "proxies", "stall_s",
-        "surplus",
+        "buffer_bytes", "buffer_bytes_max", "connections_max", "date", "head_s", "idle_s", "now_s", "proxies",
+        "read_buffer", "stall_s", "surplus",
     )  # fmt: skip
 
     def __init__(self, settings: ListenSettings, buffer_bytes_max: int = sys.maxsize) -> None:
@@ -38,7 +46,9 @@ class ConnectionLimits:
         self.buffer_bytes_max = buffer_bytes_max
         self.buffer_bytes = 0
         self.surplus: dict[object, None] = {}
-        """The connections above the limit, oldest first. They get a response only to a health probe."""
+        """The connections that arrived when there was no room, oldest first."""
+        self.read_buffer = memoryview(bytearray(READ_BYTES_MAX))
+        """For `ShortReads`, which empties it after each read."""
         self.idle_s = settings.idle_timeout_s
         self.head_s = settings.head_timeout_s
         self.stall_s = settings.stall_timeout_s
@@ -58,6 +68,10 @@ class ConnectionLimits:
     @property
     def is_out_of_memory(self) -> bool:
         return self.buffer_bytes > self.buffer_bytes_max
+
+    def is_many(self, connections_count: int) -> bool:
+        """Return whether one full read on each connection would take a large part of the memory."""
+        return 4 * connections_count * READ_BYTES_MAX > self.buffer_bytes_max
 
     def is_short_of_connections(self, requests_count: int) -> bool:
         return requests_count > _CROWDED_CONNECTIONS_SHARE * self.connections_max
@@ -83,17 +97,65 @@ class ConnectionMemory:
         """Whether the connection has more than an idle one that has never transferred much."""
         return self.size > self._base + COUNTED_BYTES_MIN
 
-    def count(self, body_bytes: int = 0, *, read_bytes: int = 0, written_bytes: int = 0) -> bool:
-        """Record the buffered bytes of a request body, and the size of a read or write. Return whether the estimate grew."""
+    @property
+    def is_needed(self) -> bool:
+        """Whether other connections need this one's memory."""
+        return self._limits.is_short_of_memory if self.is_large else self._limits.is_out_of_memory
+
+    def count(self, body_bytes: int = 0, *, read_bytes: int = 0, written_bytes: int = 0) -> None:
+        """Record the buffered bytes of a request body, and the size of a read or write."""
         if self._is_tls:
-            self._read = max(self._read, min(read_bytes, _TLS_READ_BYTES_MAX))
+            self._read = max(self._read, min(read_bytes, READ_BYTES_MAX))
             self._written = max(self._written, written_bytes)
         kept = int(_TLS_READ_COPIES * self._read + _TLS_WRITE_COPIES * self._written)
         before, self.size = self.size, self._base + kept + body_bytes
         self._limits.buffer_bytes += self.size - before
-        return self.size > before
 
     def release(self) -> None:
         self._limits.buffer_bytes -= self.size
         self._base = self._read = self._written = self.size = 0
         self._is_tls = False
+
+
+class _Reader(Protocol):
+    @property
+    def wanted_bytes(self) -> int: ...
+
+    def pause_if_unread(self) -> None: ...
+
+    def data_received(self, data: bytes) -> None: ...
+
+    def eof_received(self) -> bool: ...
+
+    def connection_lost(self, exc: Exception | None) -> None: ...
+
+    def pause_writing(self) -> None: ...
+
+    def resume_writing(self) -> None: ...
+
+
+class ShortReads(asyncio.BufferedProtocol):
+    """Stands between a socket and its protocol, so that the body of a waiting request stays in the kernel."""
+
+    def __init__(self, reader: _Reader, buffer: memoryview) -> None:
+        self._buffer = buffer
+        self._reader = reader
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - the signature of asyncio
+        return self._buffer[: self._reader.wanted_bytes]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._reader.data_received(bytes(self._buffer[:nbytes]))
+        self._reader.pause_if_unread()
+
+    def eof_received(self) -> bool:
+        return self._reader.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._reader.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._reader.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._reader.resume_writing()

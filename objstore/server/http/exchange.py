@@ -27,7 +27,7 @@ from objstore.service.ports import Buffer
 __all__ = ["BODY_BUFFER_BYTES", "DRAIN_BYTES_MAX", "BodyEnd", "Exchange"]
 
 BODY_BUFFER_BYTES = 256 * 1024
-"""Request body held for an application that does not read; beyond it the socket is not read."""
+"""Request body held for an application that reads more slowly than the client sends; beyond it the socket is not read."""
 
 DRAIN_BYTES_MAX = 64 * 1024
 """Rest of an unread body that is cheaper to read than a new connection."""

@@ -34,6 +34,9 @@ _SWEEP_S = 1.0
 _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
+_HANDSHAKES_MAX = 32
+_SLOW_HANDSHAKE_S = 0.1
+"""A handshake that takes longer waits for its client, and no longer keeps others waiting."""
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
 """Connections accepted in one iteration of the event loop."""
@@ -89,6 +92,7 @@ class Listener:
         self._state.connections = _Connections(self._report_count)
         self._limits = ConnectionLimits(settings, buffer_bytes)
         self._tls = tls
+        self._handshakes = asyncio.Semaphore(_HANDSHAKES_MAX)
         self._sockets: list[socket.socket] = []
         self._opening: dict[asyncio.Task[None], socket.socket] = {}
         """Connections that have no protocol yet, such as those in a TLS handshake; oldest first."""
@@ -178,16 +182,31 @@ class Listener:
             elif (await self._first_byte(connection)).isalpha():
                 await connect(self._refusal, connection)
             else:
-                timeout_s = self._limits.head_s
-                await connect(
-                    self._connection,
-                    connection,
-                    ssl=self._tls,
-                    ssl_handshake_timeout=timeout_s,
-                    ssl_shutdown_timeout=_TLS_SHUTDOWN_S,
-                )
+                await self._open_tls(connection)
         except OSError:
             connection.close()
+
+    async def _open_tls(self, connection: socket.socket) -> None:
+        """Let only a few handshakes run at once. Thousands would stall the event loop, and take memory that is not counted."""
+        loop, places = asyncio.get_running_loop(), [self._handshakes]
+
+        def leave() -> None:
+            if places:
+                places.pop().release()
+
+        await self._handshakes.acquire()
+        timer = loop.call_later(_SLOW_HANDSHAKE_S, leave)
+        try:
+            await loop.connect_accepted_socket(
+                self._connection,
+                connection,
+                ssl=self._tls,
+                ssl_handshake_timeout=self._limits.head_s,
+                ssl_shutdown_timeout=_TLS_SHUTDOWN_S,
+            )
+        finally:
+            timer.cancel()
+            leave()
 
     async def _first_byte(self, connection: socket.socket) -> bytes:
         """Peek at the client's first byte. An HTTP method begins with a letter, and a TLS record does not."""

@@ -34,7 +34,13 @@ from objstore import machine
 from objstore.api.app import is_health_probe
 from objstore.model.limits import KIB, MIB
 from objstore.scheduling.ticket import CLIENT
-from objstore.server.http.capacity import COUNTED_BYTES_MIN, ConnectionLimits, ConnectionMemory
+from objstore.server.http.capacity import (
+    COUNTED_BYTES_MIN,
+    READ_BYTES_MAX,
+    ConnectionLimits,
+    ConnectionMemory,
+    ShortReads,
+)
 from objstore.server.http.exchange import DRAIN_BYTES_MAX, BodyEnd, Exchange
 from objstore.server.http.head import render_error
 from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_crowd, refuse_host
@@ -53,7 +59,7 @@ LINGER_BYTES_MAX = 64 * MIB
 LINGER_S = 5.0
 REFUSALS_MAX = 64
 """Connections beyond the limit that are open at the same time. The next one replaces the oldest."""
-SURPLUS_HEAD_S = 1.0
+SURPLUS_HEAD_S = 2.0
 CROWDED_IDLE_S = 1.0
 """How long idle connections are kept while memory is short."""
 
@@ -62,6 +68,8 @@ _ASGI = {"version": "3.0", "spec_version": "2.3"}
 _log = structlog.get_logger("objstore.http")
 QUEUE_BYTES: Final = 64 * KIB
 """The response bytes that a connection queues before the application has to wait. The kernel queues more."""
+UNSENT_BYTES_MAX: Final = 128 * KIB
+"""Bounds the kernel's queue when there are many connections, because it counts toward a container's memory."""
 TLS_WRITE_BYTES_MAX: Final = 256 * KIB
 """Bytes that are encrypted at once. The TLS layer copies them three times, which is cheap while they fit in the L2 cache."""
 
@@ -146,9 +154,9 @@ class HttpProtocol(HttpToolsProtocol):
         transport.set_write_buffer_limits(high=QUEUE_BYTES)
         limits = self.limits
         self.memory = ConnectionMemory(limits, is_tls=tls is not None)
-        is_full = len(self.connections) - len(limits.surplus) >= limits.connections_max
         self.connections.add(self)
-        is_surplus = (is_full or limits.is_out_of_memory) and not self._make_room()
+        is_full = len(self.connections) - len(limits.surplus) > limits.connections_max
+        is_surplus = not self._make_room() if is_full else limits.is_out_of_memory
         if is_surplus:
             self._become_surplus()
         client = get_remote_addr(transport)
@@ -170,7 +178,31 @@ class HttpProtocol(HttpToolsProtocol):
         connected = transport.get_extra_info("socket")
         if connected is not None and connected.family != socket.AF_UNIX:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if limits.is_many(len(self.connections)):
+                machine.limit_unsent_bytes(connected, UNSENT_BYTES_MAX)
+                if tls is None:
+                    transport.set_protocol(ShortReads(self, limits.read_buffer))
+                else:
+                    transport.set_read_buffer_limits(COUNTED_BYTES_MIN)  # type: ignore[attr-defined]
         self._deadline_s = limits.now_s + (SURPLUS_HEAD_S if is_surplus else limits.head_s)
+
+    @property
+    def wanted_bytes(self) -> int:
+        """The size of the next read. It is short until the application asks for the body."""
+        exchange = self.cycle
+        if self._is_deaf:
+            return READ_BYTES_MAX
+        if exchange is None or exchange.response_complete or not exchange.is_being_read:
+            return COUNTED_BYTES_MIN
+        return exchange.buffer_bytes_max
+
+    def pause_if_unread(self) -> None:
+        exchange = self.cycle
+        if exchange is None or exchange.is_being_read or exchange.response_complete:
+            return
+        if exchange.body_bytes_buffered and self._is_in_message and not self._is_deaf:
+            self.flow.pause_reading()
+            self.count_memory()
 
     def _make_room(self) -> bool:
         """Cut the connection that has waited for a whole request longest; tell whether there is one."""
@@ -203,6 +235,14 @@ class HttpProtocol(HttpToolsProtocol):
             oldest.transport.abort()
         surplus[self] = None
 
+    def _judge_surplus(self, exchange: Exchange) -> None:
+        """If only memory is short, the scheduler decides, because it knows the tenant."""
+        exchange.keep_alive, surplus = False, self.limits.surplus
+        if len(self.connections) - len(surplus) < self.limits.connections_max:
+            del surplus[self]
+        elif not is_health_probe(exchange.scope):
+            exchange.app = refuse_crowd
+
     def has_left(self) -> bool:
         """Return whether the client has closed the connection, which the transport does not notice while it is not reading."""
         if self._is_at_end or self.parser is None:
@@ -210,11 +250,13 @@ class HttpProtocol(HttpToolsProtocol):
         connected = self.transport.get_extra_info("socket") if self.flow.read_paused else None
         return connected is not None and machine.has_hung_up(connected.fileno())
 
-    def is_crowded(self) -> bool:
+    def give_way(self) -> bool:
+        """If connections or their memory are short, close this one after its response, and return True."""
         limits = self.limits
-        if limits.is_short_of_connections(len(self.tasks)):
-            return True
-        return limits.is_short_of_memory and (self.memory.is_large or self._body_left > 0)
+        is_short = limits.is_short_of_memory or limits.is_short_of_connections(len(self.tasks))
+        if is_short and self._begun is not None:
+            self._begun.keep_alive = False
+        return is_short
 
     def count_memory(self, *, read_bytes: int = 0, written_bytes: int = 0) -> None:
         """Count the buffers. While memory is short, buffer less, and end connections that have large buffers."""
@@ -223,20 +265,14 @@ class HttpProtocol(HttpToolsProtocol):
             self.memory.count(read_bytes=read_bytes, written_bytes=written_bytes)
             return
         if self.flow.read_paused:
-            read_bytes = sys.maxsize  # The TLS layer fills its buffers now.
+            read_bytes = max(read_bytes, READ_BYTES_MAX // 2)  # The TLS layer reads once more.
         body_bytes = exchange.body_bytes_buffered
-        has_grown = self.memory.count(
-            body_bytes, read_bytes=read_bytes, written_bytes=written_bytes
-        )
+        self.memory.count(body_bytes, read_bytes=read_bytes, written_bytes=written_bytes)
         if not limits.is_short_of_memory:
             return
-        exchange.buffer_bytes_max = COUNTED_BYTES_MIN
+        exchange.buffer_bytes_max = 4 * COUNTED_BYTES_MIN
         if self.scheme == "https":
             exchange.keep_alive = False
-        if body_bytes >= COUNTED_BYTES_MIN:
-            self.flow.pause_reading()
-            if has_grown and limits.is_out_of_memory and not exchange.is_being_read:
-                self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature of asyncio
         """Tell everybody who waits that the client is gone."""
@@ -274,7 +310,8 @@ class HttpProtocol(HttpToolsProtocol):
         """Enforce the time limits; called about once a second."""
         if self.memory.is_large:
             self.count_memory()
-        if self.limits.is_short_of_memory and self.waits_for_request:
+        self._cut_if_needed()
+        if self.memory.is_needed and self.waits_for_request:
             self._deadline_s = min(self._deadline_s, now_s + CROWDED_IDLE_S)
         if now_s > self._deadline_s:
             self._time_out(now_s)
@@ -456,8 +493,7 @@ class HttpProtocol(HttpToolsProtocol):
             exchange.keep_alive = self.parser.should_keep_alive() and not self.is_retiring
             exchange.expects_continue = b"expect" in by_name and _expects_continue(self.headers)
         if self.limits.surplus and self in self.limits.surplus:
-            exchange.keep_alive = False
-            exchange.app = exchange.app if is_health_probe(scope) else refuse_crowd
+            self._judge_surplus(exchange)
         if previous is None or previous.response_complete:
             self._begin(exchange)
         else:
@@ -594,6 +630,18 @@ class HttpProtocol(HttpToolsProtocol):
         self._linger_bytes += count
         if self._linger_bytes > LINGER_BYTES_MAX:
             self._close_now()
+        self._cut_if_needed()
+
+    def _cut_if_needed(self) -> None:
+        """Without memory, do not wait for the client to close a connection whose last response has arrived."""
+        is_answered = self.cycle is None or self.cycle.response_complete
+        if (
+            self._is_deaf
+            and is_answered
+            and self.limits.is_out_of_memory
+            and not self._unsent_bytes()
+        ):
+            self.transport.abort()
 
     def _close_now(self) -> None:
         """Close once what was written is sent, or when the client has read nothing for the stall limit."""
