@@ -114,7 +114,8 @@ class Request:
 
 
 class _Waiter(NamedTuple):
-    turn: asyncio.Future[None]
+    turn: asyncio.Future[str]
+    """The reason for a rejection, or an empty text. An exception here would form a cycle with the request's buffers."""
     request: Request
     cost_s: float
     since: float
@@ -186,7 +187,8 @@ class Turns:
             self._is_review_due = True
             loop.call_later(_PERIOD_S, self._review)
         try:
-            await waiter.turn
+            if reason := await waiter.turn:
+                raise SlowDown(reason)
         finally:
             self.waited_s += monotonic() - waiter.since
 
@@ -266,7 +268,7 @@ class Turns:
             else:
                 waiter = lane.queue.popleft()
             if _still_waits(waiter, now):
-                waiter.turn.set_result(None)
+                waiter.turn.set_result("")
                 self._start(waiter.request, waiter.cost_s, now)
                 self._last = lane
         del self._waiting[lane]
@@ -333,7 +335,7 @@ def _still_waits(waiter: _Waiter, now: float) -> bool:
     if not (is_storm or (may_reject and now - since > PATIENCE_S)):
         return True
     if may_reject and now - since > (_STORM_WAIT_S_MAX if is_storm else WAIT_S_MAX):
-        turn.set_exception(SlowDown("the request waited too long behind others of its tenant"))
+        turn.set_result("the request waited too long behind others of its tenant")
     elif request.client is not None and request.client.has_left():
-        turn.set_exception(SlowDown("the client closed the connection while the request waited"))
+        turn.set_result("the client closed the connection while the request waited")
     return not turn.done()

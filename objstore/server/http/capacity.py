@@ -29,6 +29,7 @@ _PLAIN_BYTES: Final = 12 * KIB
 _TLS_BYTES: Final = 128 * KIB
 _TLS_READ_COPIES: Final = 2.5
 _TLS_WRITE_COPIES: Final = 1.5
+_HANDSHAKES_MIN: Final = 32
 _CROWDED_SHARE: Final = 0.7
 _CROWDED_CONNECTIONS_SHARE: Final = 0.95
 
@@ -68,6 +69,11 @@ class ConnectionLimits:
     @property
     def is_out_of_memory(self) -> bool:
         return self.buffer_bytes > self.buffer_bytes_max
+
+    @property
+    def handshakes_max(self) -> int:
+        """TLS handshakes are not counted, and may add a fifth to the memory."""
+        return max(_HANDSHAKES_MIN, self.buffer_bytes_max // 5 // (_TLS_BYTES + READ_BYTES_MAX))
 
     def is_many(self, connections_count: int) -> bool:
         """Return whether one full read on each connection would take a large part of the memory."""

@@ -25,6 +25,7 @@ from objstore.server.http.capacity import ConnectionLimits
 from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
+from objstore.server.process.allocator import return_freed_memory
 
 __all__ = ["AsgiApp", "Listener"]
 
@@ -34,9 +35,7 @@ _SWEEP_S = 1.0
 _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
-_HANDSHAKES_MAX = 32
-_SLOW_HANDSHAKE_S = 0.1
-"""A handshake that takes longer waits for its client, and no longer keeps others waiting."""
+_SLOW_HANDSHAKE_S = 2.0
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
 """Connections accepted in one iteration of the event loop."""
@@ -92,7 +91,7 @@ class Listener:
         self._state.connections = _Connections(self._report_count)
         self._limits = ConnectionLimits(settings, buffer_bytes)
         self._tls = tls
-        self._handshakes = asyncio.Semaphore(_HANDSHAKES_MAX)
+        self._handshakes = asyncio.Semaphore(self._limits.handshakes_max)
         self._sockets: list[socket.socket] = []
         self._opening: dict[asyncio.Task[None], socket.socket] = {}
         """Connections that have no protocol yet, such as those in a TLS handshake; oldest first."""
@@ -187,26 +186,28 @@ class Listener:
             connection.close()
 
     async def _open_tls(self, connection: socket.socket) -> None:
-        """Let only a few handshakes run at once. Thousands would stall the event loop, and take memory that is not counted."""
-        loop, places = asyncio.get_running_loop(), [self._handshakes]
+        """Run only as many handshakes at once as memory allows. A slow one gives way to those that wait."""
+        async with self._handshakes, asyncio.timeout(None) as limit:
+            loop = asyncio.get_running_loop()
 
-        def leave() -> None:
-            if places:
-                places.pop().release()
+            def check() -> None:
+                nonlocal timer
+                if self._handshakes.locked():
+                    limit.reschedule(0)
+                else:
+                    timer = loop.call_later(_SLOW_HANDSHAKE_S, check)
 
-        await self._handshakes.acquire()
-        timer = loop.call_later(_SLOW_HANDSHAKE_S, leave)
-        try:
-            await loop.connect_accepted_socket(
-                self._connection,
-                connection,
-                ssl=self._tls,
-                ssl_handshake_timeout=self._limits.head_s,
-                ssl_shutdown_timeout=_TLS_SHUTDOWN_S,
-            )
-        finally:
-            timer.cancel()
-            leave()
+            timer = loop.call_later(_SLOW_HANDSHAKE_S, check)
+            try:
+                await loop.connect_accepted_socket(
+                    self._connection,
+                    connection,
+                    ssl=self._tls,
+                    ssl_handshake_timeout=self._limits.head_s,
+                    ssl_shutdown_timeout=_TLS_SHUTDOWN_S,
+                )
+            finally:
+                timer.cancel()
 
     async def _first_byte(self, connection: socket.socket) -> bytes:
         """Peek at the client's first byte. An HTTP method begins with a letter, and a TLS record does not."""
@@ -235,6 +236,8 @@ class Listener:
             now_s = self._limits.tick()
             for connection in self._connections():
                 connection.expire(now_s)
+            if self._limits.is_short_of_memory:
+                return_freed_memory()
 
     async def drain(self, deadline_s: float) -> int:
         """Stop accepting, and wait until requests have finished and responses are sent. Return how many requests were cut."""

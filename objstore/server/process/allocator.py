@@ -13,7 +13,7 @@ from typing import Final
 
 from objstore.model.limits import MIB
 
-__all__ = ["keep_freed_memory", "settle_objects"]
+__all__ = ["keep_freed_memory", "return_freed_memory", "settle_objects"]
 
 _KEPT_BYTES: Final = 32 * MIB
 _OWN_MAPPING_BYTES_MIN: Final = 8 * MIB
@@ -34,6 +34,12 @@ def keep_freed_memory() -> bool:
         (_TOP_PAD, _GROWTH_BYTES),
     )
     return all(mallopt(name, value) for name, value in wanted)
+
+
+def return_freed_memory() -> None:
+    """Give the free pages inside the heap back to the kernel. Closed TLS connections leave many."""
+    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        trim(0)
 
 
 def settle_objects() -> None:
