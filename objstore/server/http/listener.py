@@ -190,6 +190,8 @@ class Listener:
         async with self._handshakes, asyncio.timeout(None) as limit:
             loop = asyncio.get_running_loop()
 
+            timer: asyncio.TimerHandle
+
             def check() -> None:
                 nonlocal timer
                 if self._handshakes.locked():
