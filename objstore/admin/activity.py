@@ -1,8 +1,9 @@
-"""The admin API operations on background jobs: `GET activity` for their status on all nodes, and `POST resume`."""
+"""The admin API operations on background jobs: their status on all nodes, their resumption, and the healing throttle."""
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias, get_args
+from collections.abc import Iterator
+from typing import Annotated, Literal, TypeAlias, get_args
 
 import msgspec
 from msgspec.structs import astuple
@@ -10,13 +11,23 @@ from msgspec.structs import astuple
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import job_error
+from objstore.cluster.control.store import ControlStore
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HealProgress
 from objstore.jobs.job import JobStatus
 from objstore.jobs.pauses import Kind, Pauses
+from objstore.jobs.rebalance_progress import read_throttle, set_throttle
 from objstore.s3.dates import iso_date
 
-__all__ = ["Activity", "Job", "OtherJob", "activity_operation", "resume_operation"]
+__all__ = [
+    "Activity",
+    "HealingThrottle",
+    "Job",
+    "OtherJob",
+    "activity_operation",
+    "resume_operation",
+    "throttle_operations",
+]
 
 _StandardJob: TypeAlias = Literal["repair", "rebuild", "move", "sweep", "garbage"]
 """The released API limits `Activity.jobs` to these names."""
@@ -108,5 +119,39 @@ def resume_operation(pauses: Pauses) -> Operation:
         serve=resume,
         request=JobsToResume,
         response=PausedJobs,
+        action="objstore:ChangeCluster",
+    )
+
+
+class HealingThrottle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The throttle of repair, rebuild and rebalance."""
+
+    percent: Annotated[int, msgspec.Meta(ge=0, le=100)]
+    """The default is 50. 0 pauses the rebalance, and leaves repair and rebuild at the default."""
+
+
+def throttle_operations(control: ControlStore) -> Iterator[Operation]:
+    async def get(_principal: AdminPrincipal, _: Nothing) -> HealingThrottle:
+        return HealingThrottle(await read_throttle(control))
+
+    async def put(_principal: AdminPrincipal, request: HealingThrottle) -> HealingThrottle:
+        await set_throttle(control, request.percent)
+        return request
+
+    yield Operation(
+        method="GET",
+        path="throttle",
+        summary="Get the throttle of repair, rebuild and rebalance.",
+        serve=get,
+        response=HealingThrottle,
+        action="objstore:GetCluster",
+    )
+    yield Operation(
+        method="PUT",
+        path="throttle",
+        summary="Set the throttle of repair, rebuild and rebalance.",
+        serve=put,
+        request=HealingThrottle,
+        response=HealingThrottle,
         action="objstore:ChangeCluster",
     )

@@ -45,7 +45,7 @@ class Nodes(msgspec.Struct, frozen=True, kw_only=True):
     is_in_place: bool
     """The data is balanced."""
     pace: int
-    """The rebalance throttle, in percent of time; 0 pauses it."""
+    """The throttle of repair, rebuild and rebalance, in percent; 0 pauses the rebalance."""
     move: MoveProgress | None
     """Rebalance progress for the current ring; null if none has started."""
 

@@ -1,4 +1,4 @@
-"""The throttle of repair, rebuild and rebalance: full speed on an idle store, and a small share of the time under client load.
+"""The pacer of repair, rebuild and rebalance: full speed unless there is contention, and then a minimum share of the time.
 
 The share is measured in elapsed time. It therefore bounds what clients lose, whichever resource is scarce.
 """
@@ -6,16 +6,18 @@ The share is measured in elapsed time. It therefore bounds what clients lose, wh
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from time import monotonic
 from typing import Final
 
 from objstore.jobs.job import Pause
+from objstore.model.errors import ObjstoreError
 
 __all__ = ["THROTTLE_DEFAULT", "HealThrottle", "duty_percent"]
 
 THROTTLE_DEFAULT: Final = 50
 _BUSY_PERCENT: Final = 16
-_POLL_S: Final = 0.5
+_POLL_S: Final = 0.1
 _STEP_S_MAX: Final = 10.0
 """A longer step probably waited for a drive or a node, and the pause after it does not grow further."""
 
@@ -23,7 +25,7 @@ _STEP_S_MAX: Final = 10.0
 def duty_percent(throttle: int, *, is_busy: bool) -> int:
     """Return the share of the time that a job works.
 
-    A throttle below the default also limits an idle store. A throttle above it also applies under load.
+    A throttle below the default also limits an idle store. A throttle above it is the share under contention.
     """
     if is_busy:
         return throttle if throttle > THROTTLE_DEFAULT else min(throttle, _BUSY_PERCENT)
@@ -31,27 +33,33 @@ def duty_percent(throttle: int, *, is_busy: bool) -> int:
 
 
 class HealThrottle:
-    """Pauses a job between its steps."""
+    """Pauses the healing jobs of a node between their steps."""
 
-    def __init__(self, check_load: Callable[[], Awaitable[bool]] | None = None) -> None:
-        """`check_load` returns whether any node is serving clients."""
-        self.check_load = check_load
-        self.own_streams_count = 0
-        """The reads and writes of the data store that belong to rewritten extents. They are no client load."""
-        self._is_busy = False
-        self._check_at_s = 0.0
+    def __init__(self) -> None:
+        self.read: Callable[[], Awaitable[tuple[int, bool]]] | None = None
+        """Returns the operator's throttle, and whether there is contention. Without it, healing runs at full speed."""
+        self._throttle, self._is_busy = THROTTLE_DEFAULT, False
+        self._read_at_s = 0.0
 
     async def is_busy(self) -> bool:
-        if self.check_load is not None and monotonic() >= self._check_at_s:
-            self._is_busy = await self.check_load()
-            self._check_at_s = monotonic() + _POLL_S
+        if self.read is not None and monotonic() >= self._read_at_s:
+            with suppress(ObjstoreError):
+                self._throttle, self._is_busy = await self.read()
+            self._read_at_s = monotonic() + _POLL_S / 2
         return self._is_busy
 
-    async def rest(self, pause: Pause, step_s: float, throttle: int = THROTTLE_DEFAULT) -> None:
-        """Pause after a step. The pause ends early if the client load does."""
+    async def percent(self) -> int:
+        """Return the current share of the time. A throttle of 0 pauses only the rebalance, which checks that itself."""
+        is_busy = await self.is_busy()
+        return duty_percent(self._throttle or THROTTLE_DEFAULT, is_busy=is_busy)
+
+    async def rest(self, pause: Pause, step_s: float) -> None:
+        """Pause after a step. The pause ends early if the contention does, or if the operator raises the throttle."""
         rested_s = 0.0
         while True:
-            percent = duty_percent(throttle, is_busy=await self.is_busy())
+            asked_s = monotonic()
+            percent = await self.percent()
+            rested_s += monotonic() - asked_s  # A saturated node responds slowly.
             left_s = min(step_s, _STEP_S_MAX) * (100 - percent) / percent - rested_s
             await pause(min(max(0.0, left_s), _POLL_S))
             if left_s <= _POLL_S:

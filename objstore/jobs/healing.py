@@ -38,7 +38,7 @@ from objstore.jobs.heal_checkpoint import (
     save_checkpoint,
 )
 from objstore.jobs.heal_progress import HealProgress, RateMeter, cost_of
-from objstore.jobs.heal_throttle import THROTTLE_DEFAULT, HealThrottle
+from objstore.jobs.heal_throttle import HealThrottle
 from objstore.jobs.job import Job, JobStatus, Pause, Scope
 from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk, Slice
 from objstore.metadata.sqlite.reference_walk import Reference
@@ -111,7 +111,6 @@ class HealingJob(Job):
         self._references = catalog
         self._nodes = nodes or HealingNodes()
         self._key = f"jobs/healing/{self.title}"
-        self._throttle_percent = THROTTLE_DEFAULT
         self._overall, self._cost_per_s = RateMeter(), 0.0
         """The rate including pauses and catalog reads, and the rate within the last round."""
         self._metered_s = self._saved_s = 0.0
@@ -274,8 +273,7 @@ class HealingJob(Job):
                 except ObjstoreError as raised:
                     walk.retry_later([piece])
                     error = raised
-        is_limited = self._throttle_percent < THROTTLE_DEFAULT
-        if step_s and (is_limited or await self._nodes.throttle.is_busy()):
+        if step_s and await self._nodes.throttle.percent() < 100:
             await self._rest(step_s)
         return error
 
@@ -351,5 +349,4 @@ class HealingJob(Job):
         return self._nodes.node_of(sources[extent.data_id[-1] % len(sources)])
 
     async def _rest(self, step_s: float) -> None:
-        percent = self._throttle_percent or THROTTLE_DEFAULT
-        await self._nodes.throttle.rest(self.pause, step_s, percent)
+        await self._nodes.throttle.rest(self.pause, step_s)

@@ -163,13 +163,12 @@ class Rebalancer(HealingJob):
         self._node = node
         self._directory_of = directory_of
         self._margin = UploadMargin(data)
-        self._rewriter = Rewriter(catalog, data, ids, clock, self._nodes.throttle)
+        self._rewriter = Rewriter(catalog, data, ids, clock)
         self._moved_s = -_STALLED_S
         self._is_tight = False
         """The current round could reach the margin of a drive."""
         self._balanced_version = 0
         self.interval_s = _IDLE_S
-        self._throttle_read_s = 0.0
         self._is_paused = False
         self.moved_bytes = 0
         """Object bytes moved since the start."""
@@ -407,23 +406,16 @@ class Rebalancer(HealingJob):
         return extent.scheme if extent.marks and extent.scheme in schemes else schemes[0]
 
     async def _before_round(self, state: HealCheckpoint) -> None:
-        """Read the throttle, and wait while the rebalance is paused."""
-        while await self._current_throttle() == 0 and await self._goal() == state.goal:
+        """Wait while the rebalance is paused."""
+        while await read_throttle(self._control) == 0 and await self._goal() == state.goal:
             if not self._is_paused:
                 self._is_paused, state.left_s = True, None
                 await self._save(state)
             await self.pause(_POLL_S)
-            self._throttle_read_s, self._metered_s = 0.0, monotonic()
+            self._metered_s = monotonic()
         if self._is_paused:
             self._is_paused = False
             await self._save(state)
-
-    async def _current_throttle(self) -> int:
-        """Return the throttle in percent. It is read from the control store at most once a second."""
-        if monotonic() - self._throttle_read_s > _POLL_S:
-            self._throttle_percent = await read_throttle(self._control)
-            self._throttle_read_s = monotonic()
-        return self._throttle_percent
 
     async def _settle(
         self, state: HealCheckpoint, found: Found, failure: Failure | None

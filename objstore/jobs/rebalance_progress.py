@@ -1,4 +1,4 @@
-"""The progress and the throttle of the rebalancer, shared through the control store. A throttle of 0% pauses it."""
+"""The progress of the rebalancer and the healing throttle, in the control store. A throttle of 0% pauses the rebalance."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
     """Explain why the unfinished rebalance to a ring makes no progress. Return an empty string if nothing blocks it. Pure."""
     if not throttle:
-        return "the rebalance is paused. Resume it with `objstore-node cluster resume`."
+        return "the rebalance is paused. Resume it with `objstore-node cluster resume`, or set a `job throttle` above 0."
     if progress is None or progress.ring_version != ring_version or not progress.waiting:
         return ""
     if progress.lost == progress.waiting:
@@ -128,11 +128,11 @@ async def read_progress(control: ControlStore) -> MoveProgress | None:
 
 
 async def read_throttle(control: ControlStore) -> int:
-    """Return the rebalancer's throttle in percent. `heal_throttle.duty_percent` applies it."""
+    """Return the throttle of repair, rebuild and rebalance in percent. `heal_throttle.duty_percent` applies it."""
     items = await control.list(_THROTTLE, limit=1)  # `get` would need etcd for a missing item.
     return int(items[0].value) if items else THROTTLE_DEFAULT
 
 
 async def set_throttle(control: ControlStore, percent: int) -> None:
-    """Set the rebalancer's throttle in percent. It applies from the next round on."""
+    """Set the throttle in percent. It applies after the current step of each job."""
     await control.put(_THROTTLE, b"%d" % percent)

@@ -127,7 +127,7 @@ class Repairer(Job):
         """Set the data store. It is built later than this job, because it needs `report_damage`."""
         self._data = data
         self._margin = UploadMargin(data)
-        self._rewriter = Rewriter(self._catalog, data, self._ids, self._clock, self.heal_throttle)
+        self._rewriter = Rewriter(self._catalog, data, self._ids, self._clock)
 
     def report_damage(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
         """Queue a damaged shard. A report beyond the limit is dropped, because the next read repeats it."""

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
-from objstore.jobs.heal_throttle import HealThrottle
 from objstore.jobs.job import NO_BUCKET
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.commands import Command, CommandResult, ReplaceExtent
@@ -19,8 +18,6 @@ from objstore.replication.upload_margin import UploadMargin
 from objstore.service.ports import Ids
 
 __all__ = ["Rewriter"]
-
-_COPY_STREAMS: Final = 2
 
 
 class _Catalog(Protocol):
@@ -35,7 +32,6 @@ class Rewriter:
     data: DataStore
     ids: Ids
     clock: Clock
-    throttle: HealThrottle
 
     async def rewrite(
         self, partition: PartitionId, owner: Reference | RepairItem, margin: UploadMargin | None
@@ -45,14 +41,10 @@ class Rewriter:
         data_id, is_reduced = self.ids.data(self.clock.now()), data.is_reduced(old)
         scheme = data.scheme_of(old.size, is_reduced=is_reduced)
         planned = await planned_copy(data, old, data_id, scheme)
-        self.throttle.own_streams_count += _COPY_STREAMS
-        try:
-            async with margin.rewriting(old, planned) if margin else nullcontext():
-                extent = await copy_extent(
-                    data, old, data_id, is_reduced=is_reduced, may_fall_back=False
-                )
-        finally:
-            self.throttle.own_streams_count -= _COPY_STREAMS
+        async with margin.rewriting(old, planned) if margin else nullcontext():
+            extent = await copy_extent(
+                data, old, data_id, is_reduced=is_reduced, may_fall_back=False
+            )
         command = ReplaceExtent(
             op_id=self.ids.op(),
             at=self.clock.now(),

@@ -143,10 +143,6 @@ class DataStore:
     def locations(self) -> ShardLocations:
         return self._homes
 
-    @property
-    def streams_count(self) -> int:
-        return self._writer.uploads_count + self._downloads_count
-
     def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
         return self._homes.schemes.for_size(
             size, is_reduced=is_reduced, large_above=self.copied_bytes_max

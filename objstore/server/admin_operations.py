@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from objstore.admin.activity import activity_operation
+from objstore.admin.activity import activity_operation, throttle_operations
 from objstore.admin.capacity import capacity_operation
 from objstore.admin.clock import clock_operations
 from objstore.admin.drives import retire_operation
@@ -73,6 +73,7 @@ def store_operations(
     ).operations()
     yield from import_operations(ImportReports(backend.control), path.parts.clock)
     yield activity_operation(activity)
+    yield from throttle_operations(backend.control)
     yield from clock_operations(guard)
     yield from RestoreViews(
         backend.control,

@@ -12,6 +12,7 @@ from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.heal_progress import HEALING, HealingStatus, HealProgress
 from objstore.jobs.healing import HealingJob, HealingNodes
 from objstore.jobs.rebalance import Rebalancer
+from objstore.jobs.rebalance_progress import read_throttle
 from objstore.jobs.rebuild import Rebuilder
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
@@ -28,10 +29,14 @@ _PRUNE_S: Final = 2.0
 
 
 def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Rebuilder, Rebalancer]:
-    """The scrub measures the client load, and keeps the list of unrecoverable objects."""
+    """The scrub keeps the list of unrecoverable objects."""
     control, catalog, peers = backend.control, backend.job_catalog, backend.peers
     repairer = scrub.parts.repairer
-    repairer.heal_throttle.check_load = lambda: scrub.connect().are_busy()
+
+    async def read_pace() -> tuple[int, bool]:
+        return await read_throttle(control), await scrub.parts.is_contended()
+
+    repairer.heal_throttle.read = read_pace
     node_of = None if peers is None else cast("ClusterDrives", backend.drives).node_of
     nodes = HealingNodes(repairer.heal_throttle, node_of)
     rebuilder = Rebuilder(control, catalog, path.data, scrub.report_loss, nodes=nodes)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -14,6 +14,7 @@ from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.bucket_recovery import BucketRecovery
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
+from objstore.jobs.contention import Contention
 from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.gauges import ImportGauges, RepairGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
@@ -48,6 +49,7 @@ from objstore.service.snapshots.transitions import keeps_snapshots
 
 if TYPE_CHECKING:
     from objstore.server.backends.single import SingleBackend
+    from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["node_jobs", "open_scrub", "restore_windows"]
 
@@ -307,10 +309,15 @@ def open_scrub(
     path: RequestPath,
     repairer: Repairer,
     readiness: Readiness,
-    gather: Callable[[], Awaitable[None]] | None,
+    workers: WorkerGroup | None,
 ) -> Scrub:
     """Build the scrub, serve its RPC methods, and add its findings to the node's status. The caller runs its jobs."""
     peers, host = backend.peers, backend.replica_host()
+    contention = Contention(
+        path.gateway.scheduler,
+        tuple if workers is None else workers.serving,
+        () if peers is None else peers.others,
+    )
     scrub = Scrub(
         ScrubParts(
             settings=backend.settings.storage,
@@ -328,11 +335,11 @@ def open_scrub(
             peers=None if peers is None else peers.others,
             is_coordinator=backend.is_coordinator,
             metrics=path.parts.metrics,
-            gather=gather,
-            is_streaming=lambda: path.data.streams_count > repairer.heal_throttle.own_streams_count,
+            is_contended=contention.exists,
         )
     )
     if peers is not None:
         scrub.register(peers.router)
+        contention.register(peers.router)
     readiness.add_notice("scrub", scrub.notice)
     return scrub

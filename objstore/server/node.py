@@ -136,7 +136,7 @@ async def open_node(
         gather = None if workers is None else workers.gather
         history = _history(process, backend, gather)
         pauses = await _open_pauses(process, backend)
-        scrub = open_scrub(backend, path, repairer, readiness, gather)
+        scrub = open_scrub(backend, path, repairer, readiness, workers)
         jobs = node_jobs(
             backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
         )

@@ -89,6 +89,7 @@ ADDED = {
         [b""],
         [pack({"rebuild": HEAL_PROGRESS, "rebalance": None, "unrecoverable": 1})],
     ),
+    "owner.load": (Method, [b""], [pack([1.5, 2.5, 0.5])]),
     "bulk.framed": (Method, [pack(["m", b"body", b"data"])], [pack(["", b"", b"data"])]),
     "cluster.space": (Method, [b""], [pack(SPACE)]),
     "etcd.reach": (Method, [pack("a:1")], [pack(True)]),

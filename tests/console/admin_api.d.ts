@@ -257,6 +257,9 @@ declare namespace Api {
     bytes_left: number;
     left_s: number | null;
   };
+  type HealingThrottle = {
+    percent: number;
+  };
   type History = {
     step_s: number;
     since: string;

@@ -33,6 +33,7 @@ OWN_VERBS = {
     "bucket": "policy quota",
     "cluster": "check drain finalize plan recover resolve secret throttle",
     "drive": "retire",
+    "job": "throttle",
     "lifecycle": "preview",
     "master-key": "protect rewrap rotate",
     "minio": "server",

@@ -1,4 +1,4 @@
-"""The commands `job ...`, which show and resume background work."""
+"""The commands `job ...`, which show, throttle and resume background work."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, hidden_alias
 from objstore.cli.output import echo_response
 
-__all__ = ["job", "paused_note", "resume"]
+__all__ = ["job", "paused_note", "resume", "throttle"]
 
 _KINDS: Final = ("lifecycle", "replication", "notifications")
 
 
 job: Final = command_group(
-    "job", "Show background work and its progress, or resume it.", "job list", "job resume all"
+    "job", "Show, throttle or resume background work.", "job list", "job resume all"
 )
 
 
@@ -112,6 +112,27 @@ async def resume_jobs(client: api.Client, kinds: tuple[str, ...], *, is_json: bo
 
 
 resume: Final = hidden_alias(resume_jobs, "resume")
+
+
+@admin_command(
+    job,
+    "throttle",
+    "Show or set the throttle of repair, rebuild and rebalance.\n\n"
+    "At the default of 50, they run at full speed, and for 16% of the time while clients need the capacity. A higher PERCENT "
+    "replaces the 16%, so 100 is always full speed. A lower one also limits them on an idle store. 0 pauses the rebalance, and "
+    "leaves repair and rebuild at the default.",
+    "job throttle",
+    "job throttle 100",
+    reads=lambda given: given["percent"] is None,
+)
+@click.argument("percent", metavar="[PERCENT]", required=False, type=click.IntRange(0, 100))
+async def throttle(client: api.Client, percent: int | None, *, is_json: bool) -> None:
+    if percent is None:
+        response = await client.api("GET", "throttle")
+    else:
+        response = await client.api("PUT", "throttle", {"percent": percent})
+    note = "" if response["percent"] else " The rebalance is paused."
+    echo_response(response, [f"The throttle is {response['percent']}%.{note}"], is_json=is_json)
 
 
 def paused_note(dirs: Sequence[Path]) -> str:

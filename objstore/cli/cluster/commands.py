@@ -131,10 +131,10 @@ still responds, or if etcd has no quorum. `cluster add` adds a removed node agai
 Example:
   objstore-node cluster remove 10.0.0.3
 """
-_HELP_OF_THROTTLE = """Throttle the rebalance, so that it moves data for at most PERCENT of the time while clients are active.
+_HELP_OF_THROTTLE = """Throttle repair, rebuild and rebalance. This is the setting that `job throttle` describes.
 
-At the default of 50, the rebalance runs at full speed on an idle cluster, and for 16% of the time under load. A lower value
-also limits it on an idle cluster. A higher value replaces the 16%, so 100 is always full speed. 0 pauses it.
+The default is 50. 100 is always full speed, and 0 pauses the rebalance. If no peer address is configured, as on a standalone
+server, the command runs `job throttle`.
 
 \b
 Example:
@@ -377,11 +377,18 @@ def remove(target: _Node, *, is_json: bool, node: str) -> int:
     return _change(target, is_json=is_json, drain=node, is_gone=True)
 
 
-@cluster.command(help=_HELP_OF_THROTTLE, short_help="Throttle the rebalance.")
+@cluster.command(help=_HELP_OF_THROTTLE, short_help="Throttle repair, rebuild and rebalance.")
 @click.argument("percent", metavar="PERCENT", type=click.IntRange(0, 100))
 @_on_node(changes=True)
 def throttle(target: _Node, *, is_json: bool, percent: int) -> int:
-    return _change(target, is_json=is_json, pace=percent)
+    from objstore.cli.admin import jobs  # noqa: PLC0415
+    from objstore.cli.cluster.connection import node_settings  # noqa: PLC0415
+
+    node = node_settings(*target)
+    if node.peer_address or node.cluster_secret_file:
+        return _change(target, is_json=is_json, pace=percent)
+    invoke = click.get_current_context().invoke
+    return int(invoke(jobs.throttle, percent=percent, config=target[2], is_json=is_json))
 
 
 @cluster.command(help=_HELP_OF_PAUSE, short_help="Pause the rebalance.")

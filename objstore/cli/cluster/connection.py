@@ -24,7 +24,7 @@ from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import is_unknown_method
 
-__all__ = ["Given", "call_node", "dial_node"]
+__all__ = ["Given", "call_node", "dial_node", "node_settings"]
 
 T = TypeVar("T")
 Request = TypeVar("Request")
@@ -33,6 +33,13 @@ _OTHER_NODE: Final = "connect to another node with --peer-address"
 
 Given = Mapping[str, str | None]
 """Settings from the command line, by name."""
+
+
+def node_settings(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterSettings:
+    """Load only the peer address and the secret file. Raises `StartupError`."""
+    wanted = ("peer_address", "cluster_secret_file")
+    flags = {name: text for name, text in given.items() if text}
+    return load_settings(flags=flags, environ=environ, config_file=config, only=wanted).cluster
 
 
 def call_node(
@@ -56,10 +63,7 @@ def dial_node(
 
     The node's address and the secret file come from the command-line options (`given`), the environment or the config file.
     """
-    wanted = ("peer_address", "cluster_secret_file")
-    flags = {name: text for name, text in given.items() if text}
-    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
-    cluster = settings.cluster
+    cluster = node_settings(given, environ, config)
     if not cluster.peer_address or cluster.cluster_secret_file is None:
         raise StartupError(
             "no node is configured: both peer_address and cluster_secret_file are required",

@@ -16,7 +16,6 @@ from objstore.rpc.method import SizedMethod
 
 __all__ = [
     "CHECK_FILE",
-    "IS_BUSY",
     "IS_SUPERSEDED",
     "METHODS",
     "READ_ROW",
@@ -176,8 +175,6 @@ class RowPatch(Struct, frozen=True):
 
 _TIMEOUT_S: Final = 60.0
 
-IS_BUSY: Final = SizedMethod[None, bool]("scrub.is_busy", 2.0)
-"""Returns whether the node is serving clients."""
 SURVEY: Final = SizedMethod[SurveyRequest, dict[DriveId, CatalogFile]]("scrub.survey", _TIMEOUT_S)
 """Lists the node's catalog files."""
 CHECK_FILE: Final = SizedMethod[FileRange, FileResult]("scrub.check_file", 600.0)
@@ -192,7 +189,6 @@ SNAPSHOTS_OF: Final = SizedMethod[SupersededRequest, list[str]]("scrub.snapshots
 REPLACE_FILE: Final = SizedMethod[DriveId, None]("scrub.replace_file", _TIMEOUT_S)
 """Asks for the replacement of a drive's catalog file. The request expires unless it is repeated."""
 METHODS: Final = (
-    IS_BUSY,
     SURVEY,
     CHECK_FILE,
     READ_SLICE,

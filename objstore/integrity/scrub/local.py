@@ -1,4 +1,4 @@
-"""The scrub's RPC handlers: each node verifies the catalog files on its own drives, and reports whether it is serving clients."""
+"""The scrub's RPC handlers: each node verifies the catalog files on its own drives."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from time import monotonic
 from typing import Any, Final, TypeVar
 
 import apsw
@@ -22,54 +21,23 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
 from objstore.metadata.sqlite.superseded import snapshots_of
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import BucketId, DriveId
-from objstore.observability.metrics import Totals
 
-__all__ = ["ClientLoad", "LocalScrub"]
+__all__ = ["LocalScrub"]
 
 T = TypeVar("T")
 
 _TIMEOUT_S: Final = 600.0
 _WRITE_TIMEOUT_S: Final = 30.0
-_BUSY_SHARE: Final = 0.05
-_BUSY_REQUESTS_PER_S: Final = 20.0
-_BUSY_S: Final = 2.0
-_SAMPLE_S_MAX: Final = 600.0
-
-
-class ClientLoad:
-    """Decides from the request counters whether this node is busy. A few short requests do not count."""
-
-    def __init__(
-        self, totals: Callable[[], Awaitable[Totals]], is_streaming: Callable[[], bool]
-    ) -> None:
-        self._totals = totals
-        self._is_streaming = is_streaming
-        self._sample: tuple[float, Totals] | None = None
-        self._busy_until_s = 0.0
-
-    async def is_busy(self, _request: None = None) -> bool:
-        totals, now_s = await self._totals(), monotonic()
-        sample, self._sample = self._sample, (now_s, totals)
-        if sample is not None and (elapsed_s := now_s - sample[0]) < _SAMPLE_S_MAX:
-            count, seconds = (
-                totals.requests - sample[1].requests,
-                totals.seconds - sample[1].seconds,
-            )
-            if seconds > _BUSY_SHARE * elapsed_s or count > _BUSY_REQUESTS_PER_S * elapsed_s:
-                # A request is counted when it ends, so long requests must keep the node busy for longer.
-                self._busy_until_s = now_s + max(_BUSY_S, 2 * seconds / max(1, count))
-        return now_s < self._busy_until_s or self._is_streaming()
 
 
 class LocalScrub:
     """The handlers of `calls`. A catalog has a `host` if it is replicated, and otherwise a `writer`."""
 
-    def __init__(self, parts: ScrubParts, load: ClientLoad) -> None:
+    def __init__(self, parts: ScrubParts) -> None:
         self._sites = parts.sites
         self._host = parts.host
         self._writer = parts.writer
         self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
-            calls.IS_BUSY.name: load.is_busy,
             calls.SURVEY.name: self._survey,
             calls.CHECK_FILE.name: self._check_file,
             calls.READ_SLICE.name: self._read_slice,

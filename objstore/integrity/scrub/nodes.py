@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -22,8 +22,6 @@ __all__ = ["Nodes", "Survey"]
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
-
-_FRAMED_BYTES_MAX: Final = 1024
 
 
 class Survey(NamedTuple):
@@ -101,14 +99,6 @@ class Nodes:
             yield found
             after = found.end
 
-    async def are_busy(self) -> bool:
-        """Return whether any node is serving clients. A connected node that cannot tell counts as busy."""
-        responses = await self._call_all(calls.IS_BUSY, None)
-        return any(
-            response is True or (response is not False and node is not None and node.is_connected)
-            for node, response in responses.items()
-        )
-
     async def survey(self, bucket_id: bytes = b"") -> Survey:
         ring = await newest_ring(self._control, METADATA_RINGS) if self._has_replicas else None
         survey, owners = Survey({}, ring, {}), {}
@@ -152,5 +142,4 @@ class Nodes:
         if not node.is_connected:
             raise DriveUnavailable(f"node {node.address} does not respond")
         # Slices and rows are too large for the framed connection, which also carries the heartbeats.
-        limit = _FRAMED_BYTES_MAX if method.name == calls.IS_BUSY.name else -1
-        return await method.call(node, request, framed_bytes_max=limit)
+        return await method.call(node, request, framed_bytes_max=-1)

@@ -46,7 +46,4 @@ class ScrubParts:
     """None on a standalone node."""
     is_coordinator: Callable[[], bool]
     metrics: Metrics
-    gather: Callable[[], Awaitable[None]] | None
-    """Brings the request counters of the worker processes into `metrics`."""
-    is_streaming: Callable[[], bool]
-    """Whether this process has an upload or a download in flight."""
+    is_contended: Callable[[], Awaitable[bool]]

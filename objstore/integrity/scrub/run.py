@@ -61,7 +61,7 @@ class ScrubPass:
         self._parts = parts
         self._nodes = nodes
         self._record = record
-        self._throttle = Throttle(parts.settings.scrub_rate_bytes, nodes.are_busy, self._poll)
+        self._throttle = Throttle(parts.settings.scrub_rate_bytes, parts.is_contended, self._poll)
         self._report = Report(parts, nodes, record)
         self._replicas = ReplicaScrub(nodes, record, self._report, self._throttle)
         self._shards = ShardScrub(parts, record, self._report, self._throttle)

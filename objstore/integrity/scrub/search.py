@@ -35,7 +35,7 @@ class NameSearch:
         self._record = record
         self._marks = {mark.key: mark for mark in marks}
         self._throttle = Throttle(
-            parts.settings.scrub_rate_bytes, nodes.are_busy, lambda: asyncio.sleep(0)
+            parts.settings.scrub_rate_bytes, parts.is_contended, lambda: asyncio.sleep(0)
         )
         self._report = Report(parts, nodes, record)
         self._shards = ShardScrub(parts, record, self._report, self._throttle)

@@ -23,7 +23,7 @@ from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import PartitionId
 from objstore.model.plural import counted
-from objstore.observability.metrics import Gauge, Totals
+from objstore.observability.metrics import Gauge
 from objstore.rpc.router import Router
 from objstore.service.lost_data import LISTED, NEW
 from objstore.tasks import wait_for_event
@@ -170,14 +170,9 @@ class Scrub:
 
     @cached_property
     def _local(self) -> LocalScrub:
-        from objstore.integrity.scrub.local import ClientLoad, LocalScrub  # noqa: PLC0415 - see the module docstring
+        from objstore.integrity.scrub.local import LocalScrub  # noqa: PLC0415 - see the module docstring
 
-        return LocalScrub(self.parts, ClientLoad(self._totals, self.parts.is_streaming))
-
-    async def _totals(self) -> Totals:
-        if self.parts.gather is not None:
-            await self.parts.gather()
-        return self.parts.metrics.totals()
+        return LocalScrub(self.parts)
 
 
 class _Scrubber(Job):

@@ -18,7 +18,7 @@ _IDLE_PERCENT: Final = 50
 _STEP_S_MAX: Final = 5.0
 """A longer step waited for a drive or a node, and the pause after it does not grow further."""
 _POLL_S: Final = 0.5
-"""How often a pass checks the client load and the operator's commands."""
+"""How often a pass checks for contention, and for the operator's commands."""
 
 
 def pause_after(step_s: float, drive_bytes: int, *, rate_bytes: int, is_busy: bool) -> float:

@@ -21,6 +21,7 @@ import structlog
 from objstore.api.app import NodeApp
 from objstore.clock import SystemClock
 from objstore.jobs.clock_guard import TRUSTED_TIME
+from objstore.jobs.contention import LOAD, Load
 from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.lazy_imports import REQUEST_MODULES, load, preload
@@ -155,6 +156,7 @@ async def _open(
         trusted_time=partial(TRUSTED_TIME.call, context.main, None),
     )
     gateway = path.gateway
+    router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
     report_to_main(router, gateway.scheduler.accounts, context.main, context.name)
     propagate_through_main(router, path, context.main)

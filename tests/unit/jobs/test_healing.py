@@ -206,18 +206,24 @@ def test_the_duty_cycle_follows_the_throttle_and_the_load(throttle, idle, busy):
     assert [duty_percent(throttle, is_busy=load) for load in (False, True)] == [idle, busy]
 
 
-@pytest.mark.parametrize(("busy_checks", "rest_s"), [(100, 6.3), (3, 1.5), (0, 0.0)])
-def test_a_pause_leaves_84_percent_to_clients_and_ends_with_their_load(busy_checks, rest_s):
+@pytest.mark.parametrize(
+    ("percent", "busy_checks", "rest_s"),
+    [(50, 100, 6.3), (50, 3, 0.3), (50, 0, 0.0), (100, 100, 0.0), (25, 0, 3.6), (0, 100, 6.3)],
+)
+def test_a_pause_keeps_the_minimum_share_and_ends_with_the_contention(
+    monkeypatch, percent, busy_checks, rest_s
+):
     pauses = []
+    monkeypatch.setattr("objstore.jobs.heal_throttle.monotonic", lambda: sum(pauses))
 
     async def pause(seconds):
         pauses.append(seconds)
-        throttle._check_at_s = 0.0
 
-    async def check_load():
-        return len(pauses) < busy_checks
+    async def read():
+        return percent, len(pauses) < busy_checks
 
-    throttle = HealThrottle(check_load)
+    throttle = HealThrottle()
+    throttle.read = read
     asyncio.run(throttle.rest(pause, 1.2))
     assert sum(pauses) == pytest.approx(rest_s)
 

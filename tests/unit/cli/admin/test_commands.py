@@ -14,9 +14,11 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
+from click.testing import CliRunner
 
 from objstore.api.query_api import refusal
 from objstore.cli.admin.client import Message, signed_headers
+from objstore.cli.main import cli
 from objstore.clock import SystemClock
 from objstore.cluster.control.problems import NO_LEASE, public_error
 from objstore.config.root_keys import KeyOrigin, RootKeys
@@ -48,6 +50,16 @@ def test_a_user_comes_and_goes_beside_the_server(command, http_server):
     with pytest.raises(ClientError, match="InvalidAccessKeyId"):
         s3.list_buckets()
     assert command("user remove cli-ann").return_value == 1
+
+
+def test_the_healing_throttle_of_a_standalone_server(command, http_server, monkeypatch):
+    assert command("job throttle").stdout == "The throttle is 50%.\n"
+    assert "paused" in command("job throttle 0").stdout
+    monkeypatch.setenv("OBJSTORE_ADDRESS", http_server.endpoint_url.removeprefix("http://"))
+    done = CliRunner().invoke(cli, ["cluster", "throttle", "80"], standalone_mode=False)
+    assert (done.return_value, done.stdout) == (0, "The throttle is 80%.\n")
+    assert json.loads(command("job throttle --json").stdout) == {"percent": 80}
+    command("job throttle 50")
 
 
 def test_accounts_do_not_reach_each_other(command, http_server):

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 from types import SimpleNamespace
 
 import pytest
 
-from objstore.integrity.scrub import local
 from objstore.integrity.scrub.calls import CatalogFile, PartitionSummary, RowSlice
 from objstore.integrity.scrub.nodes import Survey
 from objstore.integrity.scrub.replacement import replaceable
 from objstore.integrity.scrub.replicas import diverged
 from objstore.integrity.scrub.state import PassRecord, ScrubState
 from objstore.integrity.scrub.throttle import pause_after
-from objstore.observability.metrics import Totals
 
 DAY_S = 86_400
 DAY_MS = 1000 * DAY_S
@@ -40,25 +37,6 @@ def test_the_pause_keeps_both_the_duty_cycle_and_the_rate():
     assert pause_after(0.1, 0, rate_bytes=100, is_busy=False) == pytest.approx(0.1)
     assert pause_after(0.1, 300, rate_bytes=100, is_busy=True) == pytest.approx(2.9)
     assert pause_after(3600, 0, rate_bytes=100, is_busy=True) < 100
-
-
-def test_a_node_is_busy_while_clients_use_it(monkeypatch):
-    now = SimpleNamespace(s=0.0, requests=0, seconds=0.0)
-    monkeypatch.setattr(local, "monotonic", lambda: now.s)
-
-    async def totals():
-        return Totals(now.requests, 0, now.seconds, 0, 0)
-
-    load = local.ClientLoad(totals, lambda: False)
-
-    def after(elapsed_s, requests=0, seconds=0.0):
-        now.s, now.requests = now.s + elapsed_s, now.requests + requests
-        now.seconds += seconds
-        return asyncio.run(load.is_busy())
-
-    assert [after(0), after(1, 2, 0.01)] == [False, False]
-    assert [after(1, 500, 0.01), after(1), after(2)] == [True, True, False]
-    assert [after(1, 1, 30), after(50), after(20)] == [True, True, False]
 
 
 @pytest.mark.parametrize(
