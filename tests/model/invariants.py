@@ -1,4 +1,4 @@
-"""The five invariants. Every failure of the model test names one of them."""
+"""The invariants. Every failure of the model test names one of them."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ SAME_RULES = "every entry point accepts and denies the same changes"
 DRY_RUN = "a dry run changes nothing and predicts the real run"
 READ_BACK = "a reported success can be read back"
 NO_GROWTH = "no job multiplies the physical bytes"
+NO_LEAK = "a request that has ended holds no memory and no turn"
 
 
 def require(condition: object, invariant: str, finding: str) -> None:

@@ -37,6 +37,7 @@ from objstore.server.node import Node, open_node
 from objstore.server.process.event_loop import new_event_loop
 from tests.kit.machines.ports import reserved_ports
 from tests.model.client import HOST, ROOT, SECRET, USER, Client, Connection
+from tests.model.invariants import NO_LEAK, require
 
 INLINE_BYTES = 1024
 """Larger objects have shards. The limit is low so that they are cheap."""
@@ -94,6 +95,9 @@ class Server:
             await self._stopping.wait()
             for listener in listeners:
                 await listener.drain(0.0)
+            scheduler = self.node.app.s3.scheduler
+        held = scheduler.memory.used_bytes, scheduler.waiting_count
+        require(held == (0, 0), NO_LEAK, f"reserved bytes and waiting steps: {held}")
 
 
 class Store:

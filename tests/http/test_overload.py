@@ -1,0 +1,182 @@
+"""A whole node with little memory, and real connections of slow, greedy and impatient clients."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import random
+import re
+import socket
+
+import pytest
+import uvloop
+
+from objstore.model.limits import KIB, MIB
+from objstore.scheduling.ticket import Ticket
+from objstore.server.http.listener import Listener
+from objstore.server.process.memory_plan import plan_memory
+from tests.kit.clients.iam import Iam
+from tests.kit.clients.wire import rendered
+from tests.kit.waiting import until
+
+DATA = random.Random(1).randbytes(9 * MIB)
+SSE = (("x-amz-server-side-encryption", "AES256"),)
+FULL_ACCESS = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
+
+
+class Server:
+    def __init__(self, web, listener, address):
+        self.web, self.listener, self.address = web, listener, address
+        self.scheduler = web.node.app.s3.scheduler
+        self.writers = []
+
+    async def send(self, request):
+        """Open a connection with a small receive buffer, and send some bytes."""
+        link = socket.socket()
+        link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 * KIB)
+        link.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(link, self.address)
+        reader, writer = await asyncio.open_connection(sock=link)
+        self.writers.append(writer)
+        writer.write(request)
+        return reader, writer
+
+    async def ask(self, call):
+        return await response((await self.send(rendered(call)))[0])
+
+    @contextlib.asynccontextmanager
+    async def busy(self, tenant, *, is_large):
+        """Keep the window of a lane full, as the tenant's other requests would."""
+        lane = self.scheduler.lane_of(tenant, is_large=is_large)
+        ticket = Ticket(self.scheduler, lane)
+        await ticket.begin(1.0)
+        ticket.charge(-1.0)
+        ticket.step_at += 3600
+        yield lane
+        ticket.close()
+
+
+async def response(reader):
+    head = (await reader.readuntil(b"\r\n\r\n")).lower()
+    length = re.search(rb"content-length: (\d+)", head)
+    return int(head[9:12]), await reader.readexactly(int(length[1]) if length else 0)
+
+
+@pytest.fixture
+def serve(tmp_path, opener, settings_of, monkeypatch):
+    monkeypatch.setattr("objstore.server.process.memory_plan.memory_limit", lambda: 256 * MIB)
+
+    async def main(story, directories, connections_max):
+        async with opener(*(tmp_path / f"d{number}" for number in range(directories))) as web:
+            settings = settings_of()
+            buffer_bytes = plan_memory(settings).connections_bytes
+            listener = Listener(web.node.app, settings.listen, buffer_bytes=buffer_bytes)
+            listener.dispatch = lambda connection: listener.adopt(connection, connections_max)
+            bound = socket.create_server(("127.0.0.1", 0))
+            await listener.start([bound])
+            server = Server(web, listener, bound.getsockname())
+            try:
+                await story(server)
+            finally:
+                for writer in server.writers:
+                    writer.transport.abort()
+            await until(lambda: not listener.requests and not listener.connections)
+            await until(lambda: server.scheduler.memory.used_bytes == 0)
+            assert listener._limits.buffer_bytes == 0
+            await listener.drain(0)
+
+    return lambda story, directories=1, connections_max=1000: uvloop.run(
+        main(story, directories, connections_max)
+    )
+
+
+async def new_user(web, name):
+    """Return a client of a new user, and the name of its tenant."""
+    keys = await Iam(web).make(name, FULL_ACCESS)
+    return web.as_user(*keys), keys[0], web.node.app.s3._identities.caller_of(keys[0]).tenant
+
+
+@pytest.mark.parametrize(("directories", "headers"), [(1, ()), (1, SSE), (4, ())])
+def test_slow_uploads_hold_up_nobody_and_are_stored_whole(serve, directories, headers):
+    async def story(server):
+        web, memory, slow = server.web, server.scheduler.memory, []
+        for number in range(12):
+            request = rendered(web.signed("PUT", f"/box/slow-{number}", (), headers, DATA))
+            slow.append((*await server.send(request[: -8 * MIB]), request[-8 * MIB :]))
+        await until(
+            lambda: server.listener.requests == len(slow) and server.scheduler.stagnant_until
+        )
+        assert (await server.ask(web.signed("PUT", "/box/fast", (), headers, DATA)))[0] == 200
+        assert memory.used_bytes < memory.total_bytes
+        for reader, writer, rest in slow[::-4]:
+            writer.write(rest)
+            assert (await response(reader))[0] == 200
+        for key in ("fast", "slow-11", "slow-7", "slow-3"):
+            assert (await web.ask("GET", f"/box/{key}")).body == DATA
+        assert (await web.ask("HEAD", "/box/slow-0")).status == 404
+
+    serve(story, directories)
+
+
+def test_stalled_downloads_leave_memory_and_connections_for_others(serve):
+    async def story(server):
+        web, memory = server.web, server.scheduler.memory
+        other, _, _ = await new_user(web, "website")
+        await web.ask("PUT", "/box/film", body=DATA)
+        request, statuses = rendered(web.signed("GET", "/box/film")), []
+        for _ in range(105):
+            reader, _ = await server.send(request)
+            statuses.append(int((await reader.readline())[9:12]))
+            if statuses[-1] == 503:
+                server.writers.pop().transport.abort()
+        assert statuses == [200] * 95 + [503] * 10
+        assert memory.used_bytes < memory.total_bytes
+        assert await server.ask(other.signed("GET", "/box/film")) == (200, DATA)
+        assert (await server.ask(other.signed("PUT", "/box/photo", body=DATA)))[0] == 200
+        probe, _ = await server.send(b"GET /_/health/live HTTP/1.1\r\nHost: h\r\n\r\n")
+        assert (await response(probe))[0] == 200
+
+    serve(story, connections_max=100)
+
+
+def test_a_key_that_is_revoked_during_the_wait_is_refused(serve):
+    async def story(server):
+        web = server.web
+        user, key, tenant = await new_user(web, "job")
+        async with server.busy(tenant, is_large=False) as lane:
+            reader, _ = await server.send(rendered(user.signed("PUT", "/box/late", body=b"x")))
+            await until(lambda: lane.queue)
+            await Iam(web).do("DeleteAccessKey", UserName="job", AccessKeyId=key)
+            await asyncio.sleep(0.3)
+        assert (await response(reader))[0] == 403
+        assert (await web.ask("HEAD", "/box/late")).status == 404
+
+    serve(story)
+
+
+def test_large_requests_wait_while_small_ones_pass_and_abandoned_ones_are_dropped(serve):
+    async def story(server):
+        web = server.web
+        user, _, tenant = await new_user(web, "job")
+        for number in range(40):
+            await user.ask("PUT", f"/box/old/{number}", body=b"x")
+        keys = "".join(f"<Object><Key>old/{number}</Key></Object>" for number in range(40))
+        document = f"<Delete>{keys}</Delete>".encode()
+        md5 = (("content-md5", base64.b64encode(hashlib.md5(document).digest()).decode()),)
+        async with server.busy(tenant, is_large=True) as lane:
+            _, deleting = await server.send(
+                rendered(user.signed("POST", "/box", [("delete", "")], md5, document))
+            )
+            await until(lambda: lane.queue)
+            listing, _ = await server.send(rendered(user.signed("GET", "/box")))
+            await until(lambda: len(lane.queue) == 2)
+            assert await server.ask(user.signed("GET", "/box/old/1")) == (200, b"x")
+            _, short = await server.ask(user.signed("GET", "/box", [("prefix", "old/1")]))
+            assert short.count(b"<Key>") == 11
+            deleting.transport.abort()
+            await until(lambda: len(lane.queue) == 1)
+        assert (await response(listing))[1].count(b"<Key>") == 40
+
+    serve(story)

@@ -1,0 +1,61 @@
+"""The temporary file of slow uploads."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+
+import pytest
+
+from objstore.api.spool import SpoolFile
+from objstore.model.errors import DriveUnavailable
+
+
+async def drained(spool):
+    return b"".join([await spool.take() for _ in iter(lambda: len(spool), 0)])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_queues_that_share_the_file_return_their_own_bytes(tmp_path, seed):
+    rng, spools = random.Random(seed), SpoolFile([tmp_path / "failed", tmp_path])
+
+    async def upload():
+        spool, sent, got = spools.new_spool(), b"", b""
+        for _ in range(20):
+            piece = rng.randbytes(rng.choice([0, 1, 1400, 65_520, 200_000]))
+            assert await spool.append(piece)
+            sent += piece
+            if rng.random() < 0.3:
+                got += await spool.take()
+        assert got + await drained(spool) == sent
+
+    async def story():
+        await asyncio.gather(*(upload() for _ in range(8)))
+
+    asyncio.run(story())
+    assert not list(tmp_path.iterdir())
+
+
+def test_the_file_has_no_plaintext_and_damage_is_an_error(tmp_path):
+    async def story():
+        spool = SpoolFile([tmp_path]).new_spool()
+        await spool.append(b"secret" * 50_000)
+        descriptor = spool._file._descriptor()
+        stored = os.pread(descriptor, 1_000_000, 0)
+        assert len(stored) > 250_000
+        assert b"secret" not in stored
+        os.pwrite(descriptor, bytes([stored[70_000] ^ 1]), 70_000)
+        with pytest.raises(DriveUnavailable):
+            await drained(spool)
+
+    asyncio.run(story())
+
+
+def test_without_a_usable_directory_the_bytes_stay_in_memory(tmp_path):
+    async def story():
+        spool, data = SpoolFile([tmp_path / "failed"]).new_spool(), os.urandom(200_000)
+        assert not await spool.append(data)
+        assert await drained(spool) == data
+
+    asyncio.run(story())

@@ -1,0 +1,74 @@
+"""The memory budget under random requests."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+
+import pytest
+
+from objstore.model.limits import KIB, MIB
+from objstore.scheduling.ticket import Scheduler, Ticket
+
+BUDGET = 64 * MIB
+BLOCK_BYTES_MAX = 12 * MIB
+
+
+def opened(scheduler, tenant):
+    return Ticket(scheduler, scheduler.lane_of(tenant, is_large=True))
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_SEQUENCES", "5"))))
+def test_random_requests_stay_within_the_budget_and_all_end(seed):
+    rng, scheduler, used = random.Random(seed), Scheduler(BUDGET), []
+
+    async def pause():
+        used.append(scheduler.memory.used_bytes)
+        for _ in range(rng.randrange(5)):
+            await asyncio.sleep(0)
+
+    async def request():
+        ticket = opened(scheduler, rng.choice("aaabc"))
+        try:
+            await ticket.reserve(rng.choice([128 * KIB, MIB, 4 * MIB]))
+            ticket.try_reserve(rng.randrange(MIB))
+            for _ in range(rng.randrange(3)):
+                hold = await ticket.reserve_block(rng.randrange(1, BLOCK_BYTES_MAX), 0)
+                try:
+                    await pause()
+                finally:
+                    hold.release()
+        finally:
+            ticket.close()
+
+    async def story():
+        tasks = [asyncio.get_running_loop().create_task(request()) for _ in range(200)]
+        for task in rng.sample(tasks, 40):
+            await pause()
+            task.cancel()
+        await asyncio.wait(tasks)
+        assert not [task.exception() for task in tasks if not task.cancelled() and task.exception()]
+
+    asyncio.run(story())
+    assert BUDGET / 2 < max(used) <= BUDGET + BLOCK_BYTES_MAX
+    assert scheduler.memory.used_bytes == 0
+
+
+def test_tenants_that_never_release_leave_memory_for_the_next():
+    async def story():
+        scheduler = Scheduler(BUDGET)
+        for tenant in "abc":
+            waits = [
+                asyncio.get_running_loop().create_task(opened(scheduler, tenant).reserve(128 * KIB))
+                for _ in range(400)
+            ]
+            for _ in range(20):
+                await asyncio.sleep(0)
+            assert waits[0].done()
+            assert not waits[-1].done()
+        light = opened(scheduler, "light")
+        await light.reserve(128 * KIB)
+        assert (await light.reserve_block(4 * MIB, 4 * MIB)).size == 4 * MIB
+
+    asyncio.run(story())
