@@ -159,10 +159,10 @@ class ListenSettings:
         Kind.COUNT,
         "Maximum number of open connections. It is divided among the processes, but applies to each if `workers` is set. At "
         "the limit, a new connection replaces the one that has been idle longest. If none is idle, it gets 503 SlowDown "
-        "and is closed.",
+        "and is closed, unless it is a health probe.",
         renamed="max_connections",
         default=4096,
-        danger="Each connection needs a file descriptor and up to 2 MiB of buffers.",
+        danger="Each connection needs a file descriptor, and memory for its buffers.",
         least=1,
     )
     idle_timeout_s: float = per_node(

@@ -69,7 +69,7 @@ from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
 from objstore.tasks import gather
 
-__all__ = ["READ_PIECE_BYTES", "BodyReader", "DataStore"]
+__all__ = ["DOWNLOAD_BYTES", "READ_PIECE_BYTES", "BodyReader", "DataStore"]
 
 READ_PIECE_BYTES: Final = 4 * MIB
 """The size of a read from a drive. Smaller reads need more thread switches, but a download holds two pieces in memory."""
@@ -80,7 +80,7 @@ _CACHED_PIECE_BYTES: Final = 1 * MIB
 """The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
 _PIECE_BYTES_MIN: Final = 64 * KIB
 """The size of a read when no memory is spare."""
-_DOWNLOAD_BYTES: Final = 3 * _PIECE_BYTES_MIN
+DOWNLOAD_BYTES: Final = 3 * _PIECE_BYTES_MIN
 """What every download reserves: such a piece, a decrypted copy of it, and the rest of the previous one."""
 _STRIPE_BYTES_MAX: Final = 12 * MIB
 """The most bytes of an erasure-coded block that a download reads at once, from its shards in parallel."""
@@ -222,7 +222,7 @@ class DataStore:
         await self._homes.catch_up(extent.ring_version)
         reader, ticket = self._reader(extent), CURRENT.get()
         stop = start + length
-        await ticket.reserve(_DOWNLOAD_BYTES)
+        await ticket.reserve(DOWNLOAD_BYTES)
         ahead: Pending[list[Buffer]] | None = None
         ready: deque[Buffer] = deque()
         spare = ticket.spare()

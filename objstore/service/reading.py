@@ -26,14 +26,16 @@ from objstore.model.objects import (
     Part,
     PartsBody,
 )
-from objstore.replication.store import DataStore
-from objstore.scheduling.costs import READ_BYTE_S, SMALL_BYTES_MAX
+from objstore.replication.store import DOWNLOAD_BYTES, DataStore
+from objstore.scheduling.costs import READ_BYTE_S, ROW_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import Buffer
 
 __all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
 
 _PARTS_PER_LOOKUP = 64
+_PART_BYTES = 1024
+"""The memory of the record of a part."""
 
 
 class PartSlice(Struct, frozen=True):
@@ -139,6 +141,7 @@ class ObjectReader:
         wanted: Sequence[PartSlice],
         key: DataKey | None,
     ) -> AsyncGenerator[Buffer, None]:
+        await CURRENT.get().reserve(DOWNLOAD_BYTES + len(wanted) * _PART_BYTES)
         parts = await self._find_parts(bucket, name, body.upload_id, wanted)
         for span in wanted:
             part = parts[span.number]
@@ -189,6 +192,7 @@ class ObjectReader:
             for number in numbers:
                 if number not in found:
                     raise UnreadableData("a part has no record", part_number=number)
+            await CURRENT.get().turn(len(numbers) * 3 * ROW_S)
             await asyncio.sleep(0)  # yield to other requests: 10,000 parts take 100 ms
         return found
 
