@@ -27,6 +27,5 @@ def test_a_busy_bucket_is_shown_and_limited(go, s3, bucket):
     limit = page.get_by_role("listitem").filter(has_text=bucket)
     limit.get_by_text("250", exact=True).wait_for()
     limit.get_by_text("MiB/s").wait_for()
-    page.screenshot(path="/tmp/w/limits_page.png")
     choose(page, bucket, "remove")
     page.get_by_text(text("limit.none")).wait_for()

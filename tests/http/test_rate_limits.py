@@ -18,6 +18,12 @@ ANN = "ann-key", "ann-secret-0123"
 """The keys of another account."""
 
 
+@pytest.fixture
+def lasting_usage(monkeypatch):
+    """Keep all usage in the window, however slow the machine is."""
+    monkeypatch.setattr("objstore.scheduling.accounts.monotonic", lambda: 1000.0)
+
+
 async def limit(root, kind, name, **values):
     status, answer = await root.api("PUT", "rate-limits", {"kind": kind, "name": name, **values})
     assert status == 200, answer
@@ -115,7 +121,7 @@ def test_no_credentials_escape_the_limit_of_their_user(run):
     run(play)
 
 
-def test_each_oidc_user_is_a_tenant_and_its_name_stays_whole(run):
+def test_each_oidc_user_is_a_tenant_and_its_name_stays_whole(run, lasting_usage):
     async def play(web):
         root, sub = Actor(web), "a/b#c\n\x1b[2J"
         await root.s3("PUT", "/box/k")
@@ -149,7 +155,7 @@ def test_an_ldap_user_is_limited_with_its_keys(story):
         assert await names(root) == {("ldap-user", "alice")}
 
 
-def test_denied_requests_use_no_limit_and_are_not_shown(run):
+def test_denied_requests_use_no_limit_and_are_not_shown(run, lasting_usage):
     async def play(web):
         root = Actor(web)
         await root.s3("PUT", "/box/k")
@@ -192,7 +198,9 @@ def test_a_running_download_follows_the_removal_of_its_limit(run):
     run(play)
 
 
-def test_the_load_names_tenants_and_buckets_of_the_accounts_that_the_caller_reaches(run):
+def test_the_load_names_tenants_and_buckets_of_the_accounts_that_the_caller_reaches(
+    run, lasting_usage
+):
     async def play(web):
         root, ann = Actor(web), Actor(web, ANN)
         admin = await root.user("admin", allow("*"))
