@@ -197,10 +197,12 @@ class ClusterCheck:
         return text
 
     async def _read_replicas(self, partition: PartitionId) -> dict[DriveId, ReplicaReading]:
+        """Open only the files that should have the partition: on a large node, opening all would take most of the time."""
+        ring = self._partitions.ring
         files = {
             site.drive_id: site.directory / CATALOG_FILE_NAME
             for site in self._sites.listed
-            if site.drive is not None
+            if site.drive is not None and (ring is None or site.drive_id in ring.homes(partition))
         }
         history = history_of(await self._superseded.page(), SystemClock().now())
         return await asyncio.to_thread(lambda: dict(_read(files, partition, history)))
