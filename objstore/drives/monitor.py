@@ -43,7 +43,6 @@ from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.labels import DriveLabel, misplacement, read_labels
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.machine import ThreadPool
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.metadata.replicas.trust import is_damage, is_failure
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -57,6 +56,7 @@ from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
 from objstore.tasks import shielded, supervise, until_tick
+from objstore.threads import ThreadCall, Threads
 
 __all__ = [
     "DriveMonitor",
@@ -201,7 +201,7 @@ class DriveMonitor:
         await supervise(guard, *(partial(self._watch, data_dir) for data_dir in data_dirs))
 
     async def _watch(self, data_dir: DataDirectory) -> None:
-        thread = ThreadPool(1, thread_name_prefix=f"watch {data_dir.directory.name}")
+        thread = Threads(1, f"watch {data_dir.directory.name}")
         previous, count = _Health(DriveState.FINE), 0
         try:
             while True:
@@ -226,7 +226,7 @@ class DriveMonitor:
                 )
                 await asyncio.sleep(until_tick(FAST_POLL_S if is_near_reserve else POLL_INTERVAL_S))
         finally:
-            thread.shutdown(wait=False)
+            thread.close(cancels=True)
 
     def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
         """Check a data directory's health, and whether it has space for its catalog to grow by `growth_bytes`. May block."""
@@ -554,5 +554,6 @@ def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None
         ) from error
 
 
-async def _in_thread(thread: ThreadPool, work: Callable[[], T]) -> T:
-    return await asyncio.get_running_loop().run_in_executor(thread, work)
+async def _in_thread(thread: Threads, work: Callable[[], T]) -> T:
+    thread.submit(call := ThreadCall(work))
+    return await call.future
