@@ -17,7 +17,7 @@ SEED ?= 1
 SCHEDULES ?= 100000
 SECONDS ?= 60
 # More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
-TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,5) --dist worksteal
+TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,4) --dist worksteal
 COVERAGE ?=
 ENGINE ?= docker
 COVERAGE_PERCENT_MIN := 93

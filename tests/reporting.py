@@ -6,6 +6,7 @@ and the slowest files are printed at the end. CPU time includes the processes th
 
 from __future__ import annotations
 
+import operator
 import os
 from collections import defaultdict
 from contextlib import suppress
@@ -47,6 +48,15 @@ def process_tree_cpu_s() -> float:
     return sum(os.times()[:4]) + ticks / os.sysconf("SC_CLK_TCK")
 
 
+def machine_times_s() -> tuple[float, float]:
+    """Return how long the cores of this machine have been busy and idle. Both are 0 except on Linux."""
+    with suppress(OSError):
+        user, nice, system, idle, waiting = map(int, Path("/proc/stat").read_bytes().split()[1:6])
+        tick_s = 1 / os.sysconf("SC_CLK_TCK")
+        return (user + nice + system) * tick_s, (idle + waiting) * tick_s
+    return 0.0, 0.0
+
+
 class CpuMeter:
     """Runs where the tests run, and adds `cpu_s` to the last report of each file."""
 
@@ -85,6 +95,7 @@ class Reporter:
         self._config = config
         self._path = path
         self._files: defaultdict[str, FileTime] = defaultdict(FileTime)
+        self._before_s = machine_times_s()
 
     def pytest_runtest_logreport(self, report):
         file = self._files[report.nodeid.partition("::")[0]]
@@ -108,3 +119,6 @@ class Reporter:
             terminalreporter.line(row)
         wall_s, cpu_s = sum(t.wall_s for _, t in files), sum(t.cpu_s for _, t in files)
         terminalreporter.line(f"{wall_s:.0f}\t{cpu_s:.0f}\t\tall {len(files)} files: {self._path}")
+        busy_s, idle_s = map(operator.sub, machine_times_s(), self._before_s)
+        if busy_s:  # Much idle time calls for more workers. Without any, fewer may be faster.
+            terminalreporter.line(f"All cores together: {busy_s:.0f} s busy, {idle_s:.0f} s idle")

@@ -71,18 +71,19 @@ def pytest_collection_modifyitems(config, items):
 
 
 def long_tests_first(items, workers):
-    """Order the tests so that every worker starts with its share of those marked `system(long=True)`.
+    """Order the tests so that half of the workers start with those marked `system(long=True)`.
 
-    `--dist worksteal` gives each worker one contiguous slice, and idle workers steal from the end of a slice.
+    Most long tests keep a cluster under load until a timer expires. Too many at once slow each other down, and then each
+    needs more CPU time. `--dist worksteal` gives each worker one contiguous slice, and idle workers steal from its end.
     """
     long, rest = [], []
     for item in items:
         is_long = any(marker.kwargs.get("long") for marker in item.iter_markers("system"))
         (long if is_long else rest).append(item)
-    ordered = []
+    ordered, lanes = [], (workers + 1) // 2
     for worker in range(workers):
         end = len(ordered) + (len(items) - len(ordered)) // (workers - worker)
-        ordered += long[worker::workers]
+        ordered += long[worker::lanes] if worker < lanes else []
         count = max(0, end - len(ordered))
         ordered += rest[:count]
         del rest[:count]

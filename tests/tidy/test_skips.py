@@ -53,9 +53,11 @@ def test_a_fast_test_may_not_require_what_only_the_system_tier_fetches() -> None
 
 @pytest.mark.parametrize(
     ("names", "workers", "expected"),
-    [("abcdefXYZW", 3, "XWaYbcZdef"), ("XYZW", 3, "XWYZ"), ("aX", 3, "Xa"), ("abc", 2, "abc")],
+    [("abcdefXYZW", 3, "XZaYWbcdef"), ("XYZW", 4, "XZYW"), ("aX", 3, "Xa"), ("abc", 2, "abc")],
 )
-def test_each_worker_starts_with_long_tests_and_none_is_lost(names, workers, expected) -> None:
+def test_half_of_the_workers_start_with_long_tests_and_none_is_lost(
+    names, workers, expected
+) -> None:
     """Capital letters are long tests."""
 
     def item(name):
