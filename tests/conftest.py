@@ -41,6 +41,8 @@ pytest_plugins = ["tests.tiers", "tests.reporting"]
 os.environ["AWS_EC2_METADATA_DISABLED"] = (
     "true"  # a client without keys would ask the machine's network for some
 )
+# Go programs with small heaps, such as etcd and Helm, otherwise spend much of their time in the garbage collector.
+os.environ.setdefault("GOGC", "400")
 # A test process holds millions of objects. With the default thresholds it spends much of its time in full collections.
 gc.set_threshold(50_000)
 # How long an example takes says nothing on a busy machine.

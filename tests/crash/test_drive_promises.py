@@ -104,14 +104,17 @@ def test_every_request_works_without_two_drives(layout, choices):
 
 @contextmanager
 def linearizable_load(rig, nodes):
-    """Write and read a few shared keys through these nodes during the block, and check their histories afterwards."""
+    """Write and read a few shared keys through these nodes during the block, and check their histories afterwards.
+
+    The block gets a function that announces a fault, so that the load has its full rate then.
+    """
     clients = [rig.client(node) for node in nodes]
     clients[0].create_bucket(Bucket="shared")
     load = KeyHistories("shared", pattern_bytes, Random(1), BotoCoreError, ClientError, pause_s=0.1)
     with ThreadPoolExecutor() as pool:
         running = [pool.submit(load.run, client, str(n)) for n, client in enumerate(clients)]
         try:
-            yield
+            yield lambda what: load.begin(what, set())
             load.wait_for_all(FAILOVER_S)
         finally:
             load.end()
@@ -126,15 +129,17 @@ def lose_node_and_drive(folder, choice):
         assert limit(rig.healthy, "writes", "drives_after_node") >= 1, summary(rig.healthy)
         first, drive, *_ = CHOICES[choice](rig)
         lost = rig.node_of(first)
-        with linearizable_load(rig, [node for node in rig.nodes if node != lost]):
+        with linearizable_load(rig, [node for node in rig.nodes if node != lost]) as begin:
             rig.kill(lost)
             check_every_request_works(rig)
             wait_after_node_loss(rig)
             if choice == "etcd":  # The members may have changed.
                 drive = next(one for one in etcd_drives(rig) if rig.node_of(one) in rig.processes)
             rig.tell(f"drive {drive} fails after node {lost}")
+            begin("a drive fails")
             rig.damage("failed", drive)
             check_every_request_works(rig)
+            begin("the node returns")
             rig.start(lost)
             rig.wait_ready(lost)
             check_every_request_works(rig)

@@ -20,6 +20,8 @@ from tests.needs import ROOT, program, require
 CHART = ROOT / "deploy/helm/objstore"
 CONTROLLERS = "statefulset,deployment,replicaset,garbagecollector"
 TIMEOUT_S = 300
+RARE_COLLECTIONS = {"GOGC": "400"}
+"""For the Go programs. With the default, Helm needs almost twice the CPU time."""
 
 
 @dataclass(frozen=True)
@@ -55,9 +57,10 @@ class Kubernetes:
 
     def run(self, name: str, *arguments: object, stdin: str = "", check: bool = True):
         """Run `helm` or `kubectl`. It sees none of the user's settings."""
+        own = {"HOME": str(self.directory), "KUBECONFIG": str(self.directory / "kubeconfig")}
         done = subprocess.run(
             [program(name), "--namespace", self.namespace, *map(str, arguments)],
-            env={"HOME": str(self.directory), "KUBECONFIG": str(self.directory / "kubeconfig")},
+            env=RARE_COLLECTIONS | own,
             input=stdin,
             capture_output=True,
             text=True,
@@ -120,7 +123,9 @@ def control_plane(directory: Path, etcd_url: str) -> Iterator[Kubernetes]:
             # The kernel ends the program if the test process is killed.
             command = [program("setpriv"), "--pdeathsig=KILL", program(name)]
             command += ["--bind-address=127.0.0.1", *options]
-            process = subprocess.Popen(command, cwd=directory, env={}, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                command, cwd=directory, env=RARE_COLLECTIONS, stdout=log, stderr=log
+            )
             stack.enter_context(process)
             stack.callback(process.kill)
             return process

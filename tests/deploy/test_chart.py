@@ -15,7 +15,7 @@ import pytest
 from objstore import __version__
 from objstore.cluster.peers.secret import new_secret
 from tests.deploy.containers import Containers, built_image, logs
-from tests.deploy.control_plane import CHART, control_plane
+from tests.deploy.control_plane import CHART, RARE_COLLECTIONS, control_plane
 from tests.deploy.kubelet import Kubelet
 from tests.deploy.service_network import ACCESS_KEY, SECRET_KEY, ServiceNetwork
 from tests.kit.clients.certificates import make_certificates
@@ -46,7 +46,9 @@ def render(*values, chart=CHART, release="objstore"):
     require("helm")
     command = [program("helm"), "template", release, chart, "--kube-version=1.29.0"]
     command += [f"--set={value}" for value in values]
-    return subprocess.run(command, env={}, capture_output=True, text=True, check=False)
+    return subprocess.run(
+        command, env=RARE_COLLECTIONS, capture_output=True, text=True, check=False
+    )
 
 
 @pytest.fixture(scope="module")

@@ -64,9 +64,9 @@ DEADLINE_S = 300.0
 TUNED = QUICK | {
     "objstore.metadata.nodes.catalog.RETRY_TIMEOUT_S": DEADLINE_S,
     "objstore.service.quota_writes.WRITES.timeout_s": DEADLINE_S,
-    "objstore.jobs.gc._IDLE_S": 0.1,
-    "objstore.jobs.repair._IDLE_S": 0.1,
-    "objstore.jobs.rebalance._IDLE_S": 0.1,
+    "objstore.jobs.gc._IDLE_S": 0.5,
+    "objstore.jobs.repair._IDLE_S": 0.5,
+    "objstore.jobs.rebalance._IDLE_S": 0.5,
 }
 """On a machine that is busy with other tests a new majority of etcd, or an answer, may take longer than somebody waits for it."""
 CONFIG = Config(retries={"max_attempts": 0}, read_timeout=DEADLINE_S)

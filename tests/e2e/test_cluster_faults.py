@@ -336,11 +336,14 @@ def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, 
     print("Longest call through an unaffected node, in seconds:", load.longest_pause_s)  # noqa: T201 - the figure of a long run
     for each in (*loads, load):
         each.verify()
-    wait_until(lambda: cluster.ask("check"), accept=lambda done: done.returncode == 0, every_s=3)
-    if cluster.drives_count > 1:
+    if (
+        cluster.drives_count > 1
+    ):  # The cheapest probe comes first, so that the others seldom run twice.
+        wait_until(lambda: not queued_repairs(cluster), cluster.log_tails, every_s=1)
         wait_until(lambda: unconverted(cluster), accept=lambda left: not left, every_s=3)
         wait_until(lambda: not queued_repairs(cluster), cluster.log_tails, every_s=1)
-    else:
+    wait_until(lambda: cluster.ask("check"), accept=lambda done: done.returncode == 0, every_s=3)
+    if cluster.drives_count == 1:
         check_damage_is_reported(cluster)
 
 

@@ -27,6 +27,8 @@ _LARGE_EVERY: Final = 12
 _LARGE_LAST: Final = 40 * _LARGE_EVERY
 """So many calls later a large object is deleted."""
 _SIZES: Final = (200_000, 700_000, 1_500_000)
+_CALLS_PER_STEP: Final = 5
+_PAUSES_MAX: Final = 6
 _SETTLED: Final = 3
 """Calls in a row without an error, of each client, after which a fault is over."""
 
@@ -42,7 +44,10 @@ class KeyHistories:
         *errors: type[Exception],
         pause_s: float = 0.0,
     ) -> None:
-        """`pause_s` is the time that each client waits between two calls."""
+        """`pause_s` is the time that each client waits between two calls, after `begin` and `wait_for_all`.
+
+        The pause grows while the test waits for something else, so that a long wait does not pile up data to be checked.
+        """
         self.errors: list[str] = []
         """What clients heard who should hear nothing."""
         self.longest_s = 0.0
@@ -66,13 +71,15 @@ class KeyHistories:
         self._spared: set[str] = set()
         self._is_over = False
         self._pause_s = pause_s
+        self._calls: dict[str, int] = defaultdict(int)
+        """Calls of each client since the last `begin` or `wait_for_all`."""
         self._is_paused = False
         self._in_flight = 0
 
     def run(self, client: Any, name: str) -> None:
         """Write and read until `end`; the name of a client begins with the number of its node."""
         for number in count():
-            sleep(self._pause_s)
+            self._rest(name)
             with self._news:
                 self._news.wait_for(lambda: not self._is_paused)
                 if self._is_over:
@@ -84,6 +91,13 @@ class KeyHistories:
                 with self._news:
                     self._in_flight -= 1
                     self._news.notify_all()
+
+    def _rest(self, name: str) -> None:
+        for pauses in range(1, _PAUSES_MAX + 1):
+            sleep(self._pause_s)
+            if self._calls[name] < pauses * _CALLS_PER_STEP or self._is_over:
+                break
+        self._calls[name] += 1
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -167,6 +181,7 @@ class KeyHistories:
         with self._news:
             self._what, self._spared = what, spared
             self.longest_s, self.troubled = 0.0, 0
+            self._calls.clear()
 
     def wait_for_all(self, seconds: float, *, only_spared: bool = False) -> None:
         """Wait until every client, or every client of the spared nodes, has completed several more calls without an error."""
@@ -176,6 +191,7 @@ class KeyHistories:
             return bool(names) and all(self._good[name] >= _SETTLED for name in names)
 
         with self._news:
+            self._calls.clear()
             self._good = defaultdict(int, dict.fromkeys(self._good, 0))
             assert self._news.wait_for(are_served, seconds), (self._what, dict(self._good))
 

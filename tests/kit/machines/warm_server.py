@@ -55,8 +55,8 @@ def few_partitions(count: int) -> dict[str, Any]:
 
 PARTITIONS = 8
 QUICK = few_partitions(PARTITIONS) | {
-    "objstore.drives.monitor.POLL_INTERVAL_S": 0.05,
-    "objstore.jobs.rebuild._IDLE_S": 0.1,
+    "objstore.drives.monitor.POLL_INTERVAL_S": 0.1,
+    "objstore.jobs.rebuild._IDLE_S": 0.2,
 }
 """A small catalogue, and drives that are looked at often. A store that was made so must be opened so."""
 
