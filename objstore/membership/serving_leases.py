@@ -87,7 +87,11 @@ class ServingLeases:
         self._members = members
         self._now_s = now_s
         self._started_s = now_s()
-        self._end_s = self._renewing_since_s = 0.0
+        self._end_s = 0.0
+        self._due_s = 0.0
+        """When the last renewal would end if it had not been late. Late renewals serve requests, so the node stays ready."""
+        self._catching_up_count = 0
+        """Grants that wait for the mirror. A lease from etcd would wait too, and give every mirror more to catch up with."""
         self._rounds = 0
         """Rounds that have begun since the last renewal."""
         self._received: dict[str, float] = {}
@@ -105,8 +109,7 @@ class ServingLeases:
 
     def problem(self) -> str:
         """Return why the node is not ready, or an empty string. A mirror that is behind reports that itself."""
-        lacking_s = self._now_s() - max(self._end_s, self._renewing_since_s)
-        if lacking_s <= _NOT_READY_S or self._mirror.is_behind:
+        if self._now_s() <= self._due_s + _NOT_READY_S or self._mirror.is_behind:
             return ""
         connected = {self._node_id, *(peer.node_id for peer in self._peers if peer.is_connected)}
         return NO_LEASE + (LATE_MAJORITY if self._is_majority(connected) else NO_MAJORITY)
@@ -193,7 +196,7 @@ class ServingLeases:
         """Keep the lease until cancelled."""
         pending: Counter[RemoteNode | None] = Counter()
         had_problem, position = False, Position()
-        self._renewing_since_s = self._now_s()
+        self._due_s = self._now_s()
         async with asyncio.TaskGroup() as group:
             while True:
                 self._rounds += 1
@@ -241,8 +244,9 @@ class ServingLeases:
             peers.sort(key=lambda peer: -self._received.get(peer.node_id, 0.0))
             return peers[: len(voters) // 2 + 1 - (self._node_id in voters)]
         has_etcd = self._mirror.is_following or self._mirror.find_relay() is not None
+        is_catching_up = self._catching_up_count and self._rounds * _ROUND_S <= _NOT_READY_S
         is_last = self._rounds >= self._usable_s() // _ROUND_S
-        return [*peers, None] if has_etcd and is_last else peers
+        return [*peers, None] if has_etcd and is_last and not is_catching_up else peers
 
     def _usable_s(self) -> float:
         """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
@@ -257,8 +261,15 @@ class ServingLeases:
                 return
             node = source.node_id
             async with asyncio.timeout(WAIT_S):
-                await self._mirror.reach(await self._position_at(source))
+                await self._catch_up(await self._position_at(source))
             await self._count_grant(node, asked_s)
+
+    async def _catch_up(self, position: Position) -> None:
+        self._catching_up_count += 1
+        try:
+            await self._mirror.reach(position)
+        finally:
+            self._catching_up_count -= 1
 
     async def _count_grant(self, node_id: str, asked_s: float) -> None:
         """Extend the lease from the oldest of the most recent grants that form a majority."""
@@ -283,6 +294,7 @@ class ServingLeases:
         await self._apply_locally()
         if (end_s := asked_s + self._usable_s()) > self._end_s:
             self._end_s, self._rounds = end_s, 0
+            self._due_s = self._now_s() + self._usable_s()
             self.publish(self._end_s)
 
 

@@ -92,8 +92,9 @@ def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
 
 def test_renewals_that_arrive_expired_still_serve_requests_with_every_earlier_change(tmp_path):
     async def scenario(cluster, first, _second, slow):
-        slow.route.is_cut, slow.delay_s = True, 1.5 * LEASE_S
-        await asyncio.sleep(10)
+        slow.route.is_cut, slow.delay_s = True, 2.5 * LEASE_S
+        await asyncio.sleep(20)
+        assert not slow.leases.problem()
         for value in (b"1", b"2", b"3"):
             await change(cluster, first, value)
             assert not serves(slow)
