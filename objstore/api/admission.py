@@ -65,7 +65,7 @@ class Admission:
         return _wait_for_limits(ticket) if account.is_limited else None
 
     def end(self, exchange: Exchange, ticket: Ticket) -> None:
-        ticket.report(0, 1, exchange.error_code == "SlowDown")
+        ticket.report(1, exchange.error_code == "SlowDown")
         ticket.close()
         CURRENT.reset(exchange.ticket_token)
 

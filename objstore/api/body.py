@@ -223,7 +223,7 @@ class RequestBody:
         if data:
             self.wire_bytes += len(data)
             ticket = CURRENT.get()
-            ticket.report(len(data))
+            ticket.count(len(data))
             if ticket.account is not None and ticket.account.is_limited:
                 await ticket.obey(0, len(data))
             if not ticket.step_s or self.wire_bytes > SMALL_BYTES_MAX:

@@ -45,7 +45,7 @@ async def send_reply(
         await send({"type": "http.response.body", "body": b""})
     else:
         if content:
-            ticket.report(len(content))
+            ticket.count(len(content))
         await send({"type": "http.response.body", "body": content})
     return len(content)
 
@@ -81,9 +81,9 @@ async def _send_piece(send: Send, ticket: Ticket, piece: Buffer) -> None:
     while account is not None and account.is_limited and len(piece) > account.piece_bytes:
         view, size = memoryview(piece), account.piece_bytes
         await ticket.obey(0, size)
-        ticket.report(size)
+        ticket.count(size)
         await send({"type": "http.response.body", "body": view[:size], "more_body": True})
         piece = view[size:]
     await ticket.obey(0, len(piece))
-    ticket.report(len(piece))
+    ticket.count(len(piece))
     await send({"type": "http.response.body", "body": piece, "more_body": True})

@@ -13,7 +13,7 @@ from time import monotonic
 from typing import Final
 
 from objstore.model.errors import SlowDown
-from objstore.model.limits import MIB
+from objstore.model.limits import KIB, MIB
 from objstore.scheduling.accounts import Account, Accounts
 from objstore.scheduling.costs import SMALL_S_MAX
 from objstore.scheduling.memory import Hold, MemoryBudget, Use
@@ -29,6 +29,7 @@ _CROWD_REQUESTS: Final = 32
 _SPARE_WAIT_S: Final = 0.25
 """Fast clients return their blocks within this time. If none comes back, slow clients have them."""
 _STAGNANT_S: Final = 2.0
+_REPORTED_BYTES_MIN: Final = 32 * KIB
 _JOB_BYTES: Final = 256 * MIB
 
 
@@ -46,12 +47,15 @@ class Scheduler(Turns):
 class Ticket(Request):
     """One request of a tenant. It must be closed."""
 
-    __slots__ = ("_holds", "_opened_at", "_recorded_s", "_scheduler", "account", "is_open", "prefetch", "waited_s")  # fmt: skip
+    __slots__ = (
+        "_holds", "_moved_bytes", "_opened_at", "_recorded_s", "_scheduler", "account", "is_open", "prefetch", "waited_s",
+    )  # fmt: skip
 
     def __init__(self, scheduler: Scheduler, lane: Lane, client: Client | None = None) -> None:
         self.lane = lane
         self.client = client
         self.spent_s = self.step_at = self.step_s = self.waited_s = self._recorded_s = 0.0
+        self._moved_bytes = 0
         self.is_open = True
         self.account: Account | None = None
         """Set when the request is authorized."""
@@ -66,11 +70,13 @@ class Ticket(Request):
 
     def try_begin(self, cost_s: float) -> bool:
         """Take the first turn if it is free. Otherwise the caller awaits `begin`."""
-        return not self._is_unwelcome() and self._scheduler.try_start(self, cost_s)
+        if self.lane.open_count > _CROWD_REQUESTS and self._is_unwelcome():
+            return False
+        return self._scheduler.try_start(self, cost_s)
 
     async def begin(self, cost_s: float) -> None:
         """Take a turn before the request has changed or sent anything. Raises `SlowDown`."""
-        if self._is_unwelcome():
+        if self.lane.open_count > _CROWD_REQUESTS and self._is_unwelcome():
             raise SlowDown("the tenant has too many requests in flight")
         await self.turn(cost_s, may_reject=True)
 
@@ -120,9 +126,7 @@ class Ticket(Request):
         return bool(client and monotonic() - self._opened_at > PATIENCE_S and client.has_left())
 
     def _is_unwelcome(self) -> bool:
-        return self.lane.open_count > _CROWD_REQUESTS and bool(
-            self.client and self.client.give_way()
-        )
+        return self.client is not None and self.client.give_way()
 
     def _enlarge(self) -> None:
         self.rest()
@@ -143,12 +147,18 @@ class Ticket(Request):
         finally:
             self.waited_s += monotonic() - since
 
-    def report(self, size_bytes: int, requests: int = 0, shed: int = 0) -> None:
-        """Add transferred bytes to the account, with the cost and the waiting time since the last report."""
+    def count(self, size_bytes: int) -> None:
+        """Count transferred bytes. A long transfer shows in the account while it runs."""
+        self._moved_bytes += size_bytes
+        if size_bytes > _REPORTED_BYTES_MIN or self._moved_bytes > size_bytes:
+            self.report()
+
+    def report(self, requests: int = 0, shed: int = 0) -> None:
+        """Add the bytes, the cost and the waiting time since the last report to the account."""
         if self.account is not None:
             cost_s, self._recorded_s = self.spent_s - self._recorded_s, self.spent_s
-            self.account.record(requests, size_bytes, cost_s, self.waited_s, shed)
-            self.waited_s = 0.0
+            self.account.record(requests, self._moved_bytes, cost_s, self.waited_s, shed)
+            self.waited_s, self._moved_bytes = 0.0, 0
 
     # --- memory
 

@@ -161,7 +161,8 @@ class Turns:
         if request.step_s:
             self.end(request)
         lane = request.lane
-        if lane in self._waiting or (lane.serving and lane.load_s >= self._window_s(lane)):
+        window_s = self._window_s(lane) if self.is_shared else _WINDOW_ALONE_S
+        if lane.load_s >= window_s or lane in self._waiting:
             return False
         if self._credit_s <= 0:
             last = self._last
@@ -258,7 +259,7 @@ class Turns:
     def _release_from(self, lane: Lane, now: float) -> None:
         window_s = self._window_s(lane)
         while lane.begun or lane.queue:
-            if self._credit_s <= 0 or (lane.serving and lane.load_s >= window_s):
+            if self._credit_s <= 0 or lane.load_s >= window_s:
                 return
             self._released_count += 1
             if lane.begun:
