@@ -10,10 +10,10 @@ from objstore.model.errors import SlowDown
 from objstore.model.limits import KIB, MIB
 from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
-from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
-from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
+from objstore.scheduling.costs import LONG_BYTES_MIN, RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
+from objstore.scheduling.ticket import CLIENT, CURRENT, STALE_S, Scheduler, Ticket
 
-__all__ = ["Admission", "body_memory"]
+__all__ = ["Admission", "body_memory", "is_long"]
 
 _UNCOUNTED_BYTES_MAX: Final = 16 * KIB
 """A body up to this size counts as a part of its connection."""
@@ -21,11 +21,7 @@ _UPLOAD_BYTES: Final = 128 * KIB
 """What an upload holds beside its blocks."""
 _UNSIZED_UPLOAD_BYTES: Final = 1 * MIB
 """Its first bytes are buffered to choose a scheme."""
-_XML_TIMES: Final = 12
-"""The size of a parsed document, as a multiple of its text."""
-_TEXT_TIMES: Final = 3
 _FIRST_BYTES: Final = 1 * MIB
-_STALE_S: Final = 0.25
 _NO_BODY: Final = BodyKind.NONE
 _STREAM: Final = BodyKind.STREAM
 
@@ -75,14 +71,14 @@ class Admission:
         except SlowDown:
             ticket.account = self._scheduler.accounts.of(tenant, bucket)  # only to count it
             raise
-        return ticket.waited_s > _STALE_S
+        return ticket.waited_s > STALE_S
 
 
 async def _wait_for_limits(ticket: Ticket) -> bool:
     await ticket.obey(1, may_reject=True)
     await ticket.turn(REQUEST_S)
     ticket.charge(-REQUEST_S)
-    return ticket.waited_s > _STALE_S
+    return ticket.waited_s > STALE_S
 
 
 def body_memory(request: S3Request, operation: Operation) -> int:
@@ -94,8 +90,12 @@ def body_memory(request: S3Request, operation: Operation) -> int:
         if length is None or operation.is_signed_in_form:
             return _UNSIZED_UPLOAD_BYTES
         return 2 * length if length <= SMALL_BYTES_MAX else _UPLOAD_BYTES
-    times = _XML_TIMES if operation.body is BodyKind.XML else _TEXT_TIMES
-    return times * min(length or operation.body_bytes_max, operation.body_bytes_max)
+    return 2 * min(length or operation.body_bytes_max, operation.body_bytes_max)
+
+
+def is_long(request: S3Request) -> bool:
+    length = _length(request)
+    return length is None or length >= LONG_BYTES_MIN
 
 
 def _length(request: S3Request) -> int | None:

@@ -83,7 +83,7 @@ from objstore.s3.snapshots import (
     with_snapshot_headers,
 )
 from objstore.s3.target import parse_target
-from objstore.scheduling.ticket import Scheduler
+from objstore.scheduling.ticket import CURRENT, Scheduler
 from objstore.service.identities import NOBODY
 from objstore.service.notifications import EventStream
 from objstore.service.permits import FindEncryption, FindVersion, Permits
@@ -313,6 +313,7 @@ class Pipeline:
         refuse_headers(request)
         if (wait := self._admission.obey_limits(exchange, tenant, name)) and await wait:
             return await self._run_again(exchange, request, operation, proof)
+        CURRENT.get().recheck = partial(self._recheck, context, proof, exchange.scope.get(CALLER))
         typed = await self._input.read(exchange, request, operation, proof)
         await permits.to_go_on(typed)
         call = Call(
@@ -357,25 +358,36 @@ class Pipeline:
         """Start over after a long wait, during which the key may have been revoked or a policy changed."""
         await self.ensure_current()
         now = self._clock.now()
-        if self._is_revoked(proof):
-            raise AccessDenied
-        caller = exchange.scope.get(CALLER) or self.caller_of(proof, now)
+        caller = exchange.scope.get(CALLER) or self._current_caller(proof, now)
         return await self._run(exchange, request, operation, caller, proof, now)
 
-    def _is_revoked(self, proof: Authenticated | Anonymous) -> bool:
-        return isinstance(proof, Authenticated) and not self._identities.secret_of(proof.access_key)
+    async def _recheck(
+        self, context: AuthorizationContext, proof: Authenticated | Anonymous, known: Caller | None
+    ) -> BucketRecord | None:
+        """Authorize a request again with the current keys and policies, and return its current bucket record."""
+        await self.ensure_current()
+        now, bucket = self._clock.now(), context.bucket
+        if bucket is not None:
+            if (current := await self._registry.find(bucket.name)) is None:
+                raise AccessDenied
+            bucket = msgspec.structs.replace(current, snapshot=bucket.snapshot)
+        caller = known or self._current_caller(proof, now)
+        context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)
+        await Permits(context, self._find_version, self._find_encryption).to_begin()
+        return bucket
+
+    def _current_caller(self, proof: Authenticated | Anonymous, now: Instant) -> Caller:
+        if isinstance(proof, Authenticated) and not self._identities.secret_of(proof.access_key):
+            raise AccessDenied
+        return self.caller_of(proof, now)
 
     async def _authorize_again(
         self, context: AuthorizationContext, proof: Authenticated | Anonymous
     ) -> BucketRecord:
-        """Return the current bucket record if a long request may go on. A console session cannot be checked again."""
-        await self.ensure_current()
-        now, bucket = self._clock.now(), await self._registry.find(context.request.bucket or "")
-        if self.is_draining or self._is_revoked(proof) or bucket is None:
+        """Return the current bucket record if an event stream may go on. A console session cannot be checked again."""
+        bucket = await self._recheck(context, proof, None)
+        if self.is_draining or bucket is None:
             raise AccessDenied
-        caller = self.caller_of(proof, now)
-        context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)
-        await Permits(context, self._find_version).to_begin()
         return bucket
 
     def _resolve(self, exchange: Exchange) -> tuple[S3Request, Operation]:

@@ -7,7 +7,7 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any, Final
 
-from objstore.api.admission import body_memory
+from objstore.api.admission import body_memory, is_long
 from objstore.api.body import RequestBody
 from objstore.api.customer_keys import check_customer_key_transport
 from objstore.api.exchange import Exchange
@@ -43,6 +43,8 @@ _TAKES_NO_DOCUMENT = frozenset(
     }
 )
 """Operations whose document is optional, or whose handler has another check to make first."""
+_DECODED_TIMES = 4
+"""The memory of a decoded document, as a multiple of its text."""
 _DOCUMENT_ON_LOOP_BYTES_MAX = 64 * 1024
 """A longer document is parsed in a thread, because the longest would block the event loop for 250 ms."""
 
@@ -78,7 +80,7 @@ class InputReader:
             return operation.decode(request, None)  # type: ignore[misc]  # checked by the caller
         ticket = CURRENT.get()
         if size := body_memory(request, operation):
-            await ticket.reserve(size)
+            await ticket.reserve(size, is_long=is_long(request))
         if operation.body is _STREAM:
             if exchange.body is None:  # A form is open already.
                 exchange.body = self._open_body(exchange, request, proof, is_length_required=True)
@@ -88,6 +90,7 @@ class InputReader:
         content = await self._document(exchange, request, operation, proof)
         if size and content:
             await ticket.turn(len(content) * PARSED_BYTE_S)
+            ticket.count_held(_DECODED_TIMES * len(content))
         if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:
             return _decoded(operation, request, content)
         return await asyncio.get_running_loop().run_in_executor(

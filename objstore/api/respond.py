@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import Any
 
 from objstore.s3.reply import HeaderPairs, Reply
+from objstore.scheduling.costs import SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT, Ticket
 from objstore.service.ports import Buffer
 
@@ -38,8 +39,10 @@ async def send_reply(
         headers.append((b"Content-Length", b"%d" % length))
         if is_head:
             content = b""
-    await send({"type": "http.response.start", "status": reply.status, "headers": headers})
     ticket = CURRENT.get()
+    if body is None and len(content) > SMALL_BYTES_MAX:
+        ticket.count_held(2 * len(content))  # with the rows that it was encoded from
+    await send({"type": "http.response.start", "status": reply.status, "headers": headers})
     if content and ticket.account is not None and ticket.account.is_limited:
         await _send_piece(send, ticket, content)
         await send({"type": "http.response.body", "body": b""})

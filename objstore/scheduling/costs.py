@@ -9,6 +9,7 @@ from objstore.model.limits import KIB, MIB
 __all__ = [
     "KEYS_PER_REQUEST",
     "KEY_S",
+    "LONG_BYTES_MIN",
     "PARSED_BYTE_S",
     "READ_BYTE_S",
     "RECEIVED_BYTE_S",
@@ -38,5 +39,7 @@ KEYS_PER_REQUEST: Final = 10
 
 SMALL_BYTES_MAX: Final = 128 * KIB
 """A request with a longer body is large from its start."""
+LONG_BYTES_MIN: Final = 4 * MIB
+"""A transfer of this size is long."""
 SMALL_S_MAX: Final = 1.5e-3
-"""Any other request becomes large when it has cost this much."""
+"""A request also becomes large when it has cost this much."""

@@ -29,13 +29,16 @@ class Use(Enum):
     """A kind of use, with its ceiling as a share of the budget."""
 
     SPARE = 0.4
-    CLIENT = 0.85
+    CLIENT = 0.75
     SERVER = 1.0
 
 
 _Key: TypeAlias = tuple[Hashable, float]
 """An owner and a ceiling."""
 _ALL: Final = Use.SERVER.value
+_CLIENT: Final = Use.CLIENT.value
+_FIRST_HOLD: Final = 0.9
+"""The ceiling for an owner that holds nothing, because many owners together come close to the usual one."""
 
 
 class Hold:
@@ -88,8 +91,11 @@ class MemoryBudget:
         return Hold(self, (owner, use.value))
 
     def free(self, key: _Key) -> int:
-        free = int(self.total_bytes * key[1]) - self.used_bytes
-        return free if key[1] == _ALL else free - self._held.get(key, 0) // _OWNER_TIMES_FREE
+        ceiling, held = key[1], self._held.get(key, 0)
+        if ceiling == _CLIENT and not held:
+            ceiling = _FIRST_HOLD
+        free = int(self.total_bytes * ceiling) - self.used_bytes
+        return free if ceiling == _ALL else free - held // _OWNER_TIMES_FREE
 
     def fits(self, key: _Key, size: int) -> bool:
         return key not in self._waiting and size <= self.free(key)

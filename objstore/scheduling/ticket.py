@@ -19,11 +19,13 @@ from objstore.scheduling.costs import SMALL_S_MAX
 from objstore.scheduling.memory import Hold, MemoryBudget, Use
 from objstore.scheduling.turns import PATIENCE_S, WAIT_S_MAX, Client, Lane, Request, Turns
 
-__all__ = ["CLIENT", "CURRENT", "Scheduler", "Ticket"]
+__all__ = ["CLIENT", "CURRENT", "STALE_S", "Scheduler", "Ticket"]
 
 CLIENT: Final = "objstore.client"
 """The key of the `Client` in an ASGI scope."""
 
+STALE_S: Final = 0.25
+"""After a longer wait, a request is authorized again before it begins."""
 _CROWD_REQUESTS: Final = 32
 """A lane with this many requests gets no more of a listener's last connections and buffers."""
 _SPARE_WAIT_S: Final = 0.25
@@ -48,7 +50,8 @@ class Ticket(Request):
     """One request of a tenant. It must be closed."""
 
     __slots__ = (
-        "_holds", "_moved_bytes", "_opened_at", "_recorded_s", "_scheduler", "account", "is_open", "prefetch", "waited_s",
+        "_moved_bytes", "_needed", "_opened_at", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "prefetch",
+        "recheck", "waited_s",
     )  # fmt: skip
 
     def __init__(self, scheduler: Scheduler, lane: Lane, client: Client | None = None) -> None:
@@ -61,8 +64,11 @@ class Ticket(Request):
         """Set when the request is authorized."""
         self.prefetch: Callable[[int], Awaitable[None]] | None = None
         """Waits until so many more bytes of the request's body have arrived, without keeping them in memory."""
+        self.recheck: Callable[[], Awaitable[object]] | None = None
+        """Authorizes the request again."""
         self._scheduler = scheduler
-        self._holds: tuple[Hold, Hold] | None = None
+        self._needed: Hold | None = None
+        self._spare: Hold | None = None
         self._opened_at = monotonic()
         lane.open_count += 1
 
@@ -80,13 +86,27 @@ class Ticket(Request):
             raise SlowDown("the tenant has too many requests in flight")
         await self.turn(cost_s, may_reject=True)
 
-    async def begin_large(self, cost_s: float) -> None:
-        """Like `begin`, for a request that has turned out to be large."""
+    async def begin_large(
+        self, cost_s: float, memory_bytes: int = 0, *, is_long: bool = False
+    ) -> bool:
+        """Like `begin` and `reserve`, for a request that has turned out to be large.
+
+        Return whether that took so long that the request should repeat its lookups.
+        """
+        since = monotonic()
         if self.is_open and self.lane is self.lane.tenant.small:
             self._enlarge()
             await self.begin(cost_s)
         else:
             await self.turn(cost_s)
+        await self._recheck_after(since)
+        if memory_bytes:
+            await self.reserve(memory_bytes, is_long=is_long)
+        return monotonic() - since > STALE_S
+
+    async def _recheck_after(self, since: float) -> None:
+        if self.recheck is not None and monotonic() - since > STALE_S:
+            await self.recheck()
 
     async def turn(self, cost_s: float, *, may_reject: bool = False) -> None:
         """End the request's step, and wait until its next one may start."""
@@ -162,25 +182,37 @@ class Ticket(Request):
 
     # --- memory
 
-    async def reserve(self, size: int) -> None:
-        """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`."""
+    async def reserve(self, size: int, *, is_long: bool = False) -> None:
+        """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`.
+
+        Long transfers wait apart from a tenant's other requests, because they keep their memory for minutes.
+        """
         if not self.is_open:
             return
-        hold = self._lasting()[0]
-        if hold.size:
-            hold.resize(max(size, hold.size))
-        elif not hold.try_resize(size):
-            step_s = self.step_s
+        if self._needed is not None:
+            self.count_held(size)
+            return
+        self._needed = hold = self._scheduler.memory.hold((self.lane, is_long), Use.CLIENT)
+        if not hold.try_resize(size):
+            step_s, since = self.step_s, monotonic()
             await self._wait_for(hold, size)
             if step_s:
                 await self.turn(step_s)
                 self.charge(-step_s)
+            await self._recheck_after(since)
+
+    def count_held(self, size: int) -> None:
+        """Like `reserve`, for memory whose size was not known in advance. Later requests wait for any excess."""
+        if self.is_open:
+            hold = self._needed or self._scheduler.memory.hold((self.lane, False), Use.CLIENT)
+            hold.resize(max(size, hold.size))
+            self._needed = hold
 
     def try_reserve(self, size: int) -> bool:
         """Hold `size` more bytes until the request ends, if that much is spare."""
         if not self.is_open:
             return True
-        hold = self._lasting()[1]
+        self._spare = hold = self._spare or self.spare()
         return hold.try_resize(hold.size + size)
 
     def spare(self) -> Hold:
@@ -226,24 +258,20 @@ class Ticket(Request):
         if self.is_abandoned():
             raise SlowDown("the client closed the connection while the request waited")
 
-    def _lasting(self) -> tuple[Hold, Hold]:
-        if self._holds is None:
-            self._holds = self._scheduler.memory.hold(self.lane, Use.CLIENT), self.spare()
-        return self._holds
-
     def close(self) -> None:
         lane, now = self.lane, monotonic()
         if self.step_s:
             self._scheduler.end(self)
-        if self._holds is not None:
-            for hold in self._holds:
-                hold.release()
+        if self._needed is not None:
+            self._needed.release()
+        if self._spare is not None:
+            self._spare.release()
         if now - self._opened_at > PATIENCE_S and self.is_abandoned():
             lane.left += 1
         lane.open_count -= 1
         lane.used_at = now
         self.is_open = False
-        self.prefetch = self.client = self.account = None
+        self.prefetch = self.recheck = self.client = self.account = None
 
 
 def _for_jobs() -> Ticket:

@@ -174,6 +174,7 @@ class CopySources:
         return OpenedSource(bucket, version, None if is_null else version.version_id, key)
 
     async def stream(self, opened: OpenedSource, start: int, length: int) -> StoredSource:
+        await self._reader.admit(opened.version, length)
         data = await self._reader.at_once(opened.version, start, length, opened.key)
         if data is not None:
             return StoredSource(one_piece(data), length, self._hash_pool)

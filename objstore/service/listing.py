@@ -14,7 +14,7 @@ from objstore.s3.inputs import ListObjectsInput, ListObjectVersionsInput
 from objstore.s3.outputs import ListedMetadata, ListObjectsOutput, ListObjectVersionsOutput, ListRow
 from objstore.scheduling.costs import KEY_S
 from objstore.scheduling.ticket import CURRENT
-from objstore.service.paging import last_key, scheduled_page
+from objstore.service.paging import scheduled_page
 from objstore.service.ports import Call
 
 __all__ = ["ListingService", "scan_objects", "scan_uploads"]
@@ -69,7 +69,7 @@ class ListingService:
                 limit=limit,
             ),
             query.max_keys,
-            lambda page: last_key(page.rows, page.common_prefixes),
+            lambda page: len(page.rows) + len(page.common_prefixes),
         )
         metadata = []
         if request.query.has_metadata:
@@ -92,7 +92,7 @@ class ListingService:
                 limit=limit,
             ),
             query.max_keys,
-            lambda page: last_key(page.rows, page.common_prefixes),
+            lambda page: len(page.rows) + len(page.common_prefixes),
         )
         metadata = []
         if request.query.has_metadata:

@@ -212,7 +212,7 @@ class MultipartService:
                 limit=rows,
             ),
             limit + 1,
-            lambda parts: (len(parts), b""),
+            len,
         )
         return ListPartsOutput(
             bucket=request.bucket,
@@ -236,7 +236,7 @@ class MultipartService:
                 limit=limit,
             ),
             request.query.max_keys,
-            lambda page: (len(page.uploads) + len(page.common_prefixes), b""),
+            lambda page: len(page.uploads) + len(page.common_prefixes),
         )
         return ListMultipartUploadsOutput(
             request, page.uploads, page.common_prefixes, page.is_truncated, page.last_marker

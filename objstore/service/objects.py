@@ -140,6 +140,8 @@ class ObjectService:
     async def get_object(self, call: Call, request: GetObjectInput) -> ObjectStream:
         """Return an object, a range or a part of it (s3 rules 4.1 to 4.4)."""
         head, key = await self._head(call, request, method="GET")
+        if not head.is_not_modified and await self._reader.admit(head.version, head.length):
+            head, key = await self._head(call, request, method="GET")
         if head.is_not_modified:
             return ObjectStream(head, b"")
         inline = await self._reader.at_once(head.version, head.start, head.length, key)

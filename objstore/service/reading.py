@@ -15,7 +15,7 @@ from msgspec import Struct
 from objstore.encryption.cipher import ChunkCipher, DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import InvariantError, UnreadableData
+from objstore.model.errors import InvalidPart, InvariantError, Unavailable, UnreadableData
 from objstore.model.limits import MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import (
@@ -27,7 +27,7 @@ from objstore.model.objects import (
     PartsBody,
 )
 from objstore.replication.store import DOWNLOAD_BYTES, DataStore
-from objstore.scheduling.costs import READ_BYTE_S, ROW_S, SMALL_BYTES_MAX
+from objstore.scheduling.costs import LONG_BYTES_MIN, READ_BYTE_S, ROW_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import Buffer
 
@@ -86,13 +86,24 @@ class ObjectReader:
         self._catalog = catalog
         self._data = data
 
+    async def admit(self, version: ObjectVersion, length: int) -> bool:
+        """Wait until a request may read so many bytes. Return whether it should look the version up again. Raises `SlowDown`."""
+        if length <= SMALL_BYTES_MAX:
+            return False
+        memory_bytes = DOWNLOAD_BYTES if length > MIB else 0
+        if isinstance(version.body, PartsBody):
+            memory_bytes = (
+                DOWNLOAD_BYTES + _PART_BYTES * version.body.parts_count * length // version.size
+            )
+        return await CURRENT.get().begin_large(
+            min(length, MIB) * READ_BYTE_S, memory_bytes, is_long=length >= LONG_BYTES_MIN
+        )
+
     async def at_once(
         self, version: ObjectVersion, start: int, length: int, key: DataKey | None
     ) -> Buffer | None:
-        """Return the bytes if they are inline or one piece on the drives, else None. Raises `SlowDown`."""
+        """Return the bytes if they are inline or one piece on the drives, else None."""
         body = version.body
-        if length > SMALL_BYTES_MAX:
-            await CURRENT.get().begin_large(min(length, MIB) * READ_BYTE_S)
         if isinstance(body, PartsBody):
             return None if length else b""
         decryptor = None
@@ -141,7 +152,6 @@ class ObjectReader:
         wanted: Sequence[PartSlice],
         key: DataKey | None,
     ) -> AsyncGenerator[Buffer, None]:
-        await CURRENT.get().reserve(DOWNLOAD_BYTES + len(wanted) * _PART_BYTES)
         parts = await self._find_parts(bucket, name, body.upload_id, wanted)
         for span in wanted:
             part = parts[span.number]
@@ -187,12 +197,15 @@ class ObjectReader:
         found: dict[int, Part] = {}
         for first in range(0, len(wanted), _PARTS_PER_LOOKUP):
             numbers = [part.number for part in wanted[first : first + _PARTS_PER_LOOKUP]]
-            rows = await self._catalog.find_parts(bucket, key, upload_id, numbers)
+            try:
+                rows = await self._catalog.find_parts(bucket, key, upload_id, numbers)
+            except InvalidPart as error:
+                raise Unavailable("the object was replaced while its read began") from error
             found.update((part.number, part) for part in rows)
             for number in numbers:
                 if number not in found:
                     raise UnreadableData("a part has no record", part_number=number)
-            await CURRENT.get().turn(len(numbers) * 3 * ROW_S)
+            CURRENT.get().charge(len(numbers) * 3 * ROW_S)
             await asyncio.sleep(0)  # yield to other requests: 10,000 parts take 100 ms
         return found
 

@@ -14,6 +14,7 @@ import pytest
 import uvloop
 
 from objstore.model.limits import KIB, MIB
+from objstore.scheduling.memory import Use
 from objstore.scheduling.ticket import Ticket
 from objstore.server.http.listener import Listener
 from objstore.server.process.memory_plan import plan_memory
@@ -56,6 +57,13 @@ class Server:
         ticket.step_at += 3600
         yield lane
         ticket.close()
+
+    @contextlib.asynccontextmanager
+    async def without_memory(self):
+        hold = self.scheduler.memory.hold("others", Use.CLIENT)
+        hold.resize(self.scheduler.memory.total_bytes)
+        yield
+        hold.release()
 
 
 async def response(reader):
@@ -141,17 +149,46 @@ def test_stalled_downloads_leave_memory_and_connections_for_others(serve):
     serve(story, connections_max=100)
 
 
-def test_a_key_that_is_revoked_during_the_wait_is_refused(serve):
+@pytest.mark.parametrize("wait", ["first turn", "large turn", "memory"])
+def test_a_key_that_is_revoked_during_the_wait_is_refused(serve, wait):
     async def story(server):
         web = server.web
         user, key, tenant = await new_user(web, "job")
-        async with server.busy(tenant, is_large=False) as lane:
-            reader, _ = await server.send(rendered(user.signed("PUT", "/box/late", body=b"x")))
-            await until(lambda: lane.queue)
+        await web.ask("PUT", "/box/film", body=DATA[:MIB])
+        call = user.signed("PUT", "/box/late", body=DATA[: 20 * KIB])
+        blocker = server.busy(tenant, is_large=wait == "large turn")
+        if wait == "large turn":
+            call = user.signed("GET", "/box/film")
+        if wait == "memory":
+            blocker = server.without_memory()
+        async with blocker:
+            reader, _ = await server.send(rendered(call))
+            await until(lambda: server.scheduler.waiting_count or server.scheduler.memory._waiting)
             await Iam(web).do("DeleteAccessKey", UserName="job", AccessKeyId=key)
             await asyncio.sleep(0.3)
         assert (await response(reader))[0] == 403
         assert (await web.ask("HEAD", "/box/late")).status == 404
+
+    serve(story)
+
+
+def test_a_download_that_has_waited_gets_the_object_that_replaced_its_own(serve):
+    async def story(server):
+        web = server.web
+        user, _, tenant = await new_user(web, "job")
+        upload = [
+            ("uploadId", (await web.ask("POST", "/box/k", [("uploads", "")])).element("UploadId"))
+        ]
+        part = await web.ask("PUT", "/box/k", [("partNumber", "1"), *upload], body=DATA[:MIB])
+        parts = f"<Part><PartNumber>1</PartNumber><ETag>{part.headers['etag']}</ETag></Part>"
+        document = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
+        assert (await web.ask("POST", "/box/k", upload, body=document)).status == 200
+        async with server.busy(tenant, is_large=True) as lane:
+            reader, _ = await server.send(rendered(user.signed("GET", "/box/k")))
+            await until(lambda: lane.queue)
+            await web.ask("PUT", "/box/k", body=b"new")
+            await asyncio.sleep(0.3)
+        assert await response(reader) == (200, b"new")
 
     serve(story)
 

@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Final
 
 from objstore.cluster.cluster_time import ClusterTime, CorrectedClock
 from objstore.cluster.peers.peers import Peers
@@ -41,14 +40,12 @@ from objstore.membership.member_watch import MemberWatch
 from objstore.membership.standalone_migration import standalone_store
 from objstore.membership.stored_roster import stored_roster
 from objstore.model.names import NodeId
+from objstore.server.process.memory_plan import PEERS_SHARE
 from objstore.server.process.resource_limits import memory_limit
 from objstore.server.request_path import Process
 from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["join_cluster_node"]
-
-_PEER_MEMORY_SHARE: Final = 1 / 8
-"""The part of a memory limit for the shards that other nodes write and read."""
 
 
 async def join_cluster_node(
@@ -77,7 +74,7 @@ async def join_cluster_node(
         )
         peers = await stack.enter_async_context(listening(cluster, roster, clock, readiness))
         peers.refresh(cluster_id)
-        peers.payload_budget.limit_bytes = (memory_limit() or inf) * _PEER_MEMORY_SHARE
+        peers.payload_budget.limit_bytes = (memory_limit() or inf) * PEERS_SHARE
         on_listening(peers)
         await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))

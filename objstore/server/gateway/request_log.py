@@ -5,7 +5,7 @@ from __future__ import annotations
 import structlog
 
 from objstore.iam.denials import DenialLog
-from objstore.model.errors import ClientDisconnected, ObjstoreError
+from objstore.model.errors import ClientDisconnected, ObjstoreError, SlowDown
 from objstore.observability.metrics import Metrics
 
 __all__ = ["RequestLog"]
@@ -78,8 +78,8 @@ class RequestLog:
             _log.debug("request_refused", request_id=request_id, reason=type(error).__name__)
 
     def request_failed(self, operation: str, request_id: str, error: BaseException) -> None:
-        """Log an unexpected exception with its traceback. A client disconnect is not an error."""
+        """Log an unexpected exception with its traceback. A client that left or was shed is not an error."""
         cause = error.__cause__ or error
-        if isinstance(cause, ClientDisconnected):
+        if isinstance(cause, ClientDisconnected | SlowDown):
             return
         _log.error("request_fault", request_id=request_id, operation=operation, exc_info=error)

@@ -8,10 +8,13 @@ from objstore.config.settings import Settings
 from objstore.model.limits import MIB
 from objstore.server.process.resource_limits import memory_limit, resource_limits
 
-__all__ = ["MemoryPlan", "plan_memory"]
+__all__ = ["PEERS_SHARE", "MemoryPlan", "plan_memory"]
 
 _PROCESS_BYTES: Final = 150 * MIB
 """What a process needs whatever it serves: code, caches and jobs."""
+PEERS_SHARE: Final = 1 / 8
+"""The part of a memory limit for the shards that other nodes write and read."""
+_ETCD_BYTES: Final = 48 * MIB
 _LEFT_BYTES_MIN: Final = 64 * MIB
 _REQUESTS_SHARE: Final = 0.45
 _CONNECTIONS_SHARE: Final = 0.35
@@ -28,5 +31,7 @@ class MemoryPlan(NamedTuple):
 def plan_memory(settings: Settings) -> MemoryPlan:
     """Without a limit, the processes share half of the machine's memory."""
     total = memory_limit() or resource_limits().memory_bytes // 2
+    if settings.cluster.join:
+        total -= int(total * PEERS_SHARE) + _ETCD_BYTES
     left = max(_LEFT_BYTES_MIN, total // max(1, settings.workers) - _PROCESS_BYTES)
     return MemoryPlan(int(left * _REQUESTS_SHARE), int(left * _CONNECTIONS_SHARE))

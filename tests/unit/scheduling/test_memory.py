@@ -58,7 +58,7 @@ def test_random_requests_stay_within_the_budget_and_all_end(seed):
 def test_tenants_that_never_release_leave_memory_for_the_next():
     async def story():
         scheduler = Scheduler(BUDGET)
-        for tenant in "abc":
+        for tenant in "abcdefghijkl":
             waits = [
                 asyncio.get_running_loop().create_task(opened(scheduler, tenant).reserve(128 * KIB))
                 for _ in range(400)
@@ -68,7 +68,7 @@ def test_tenants_that_never_release_leave_memory_for_the_next():
             assert waits[0].done()
             assert not waits[-1].done()
         light = opened(scheduler, "light")
-        await light.reserve(128 * KIB)
+        await light.reserve(MIB)
         assert (await light.reserve_block(4 * MIB, 4 * MIB)).size == 4 * MIB
 
     asyncio.run(story())
