@@ -86,6 +86,7 @@ class Server:
 
     async def _serve(self, is_open: asyncio.Future[None]) -> None:
         async with open_node(self.settings, clock=SystemClock()) as self.node:
+            scheduler = self.node.app.s3.scheduler
             listeners = [
                 Listener(app, self.settings.listen) for app in (self.node.app, self.node.console)
             ]
@@ -95,7 +96,6 @@ class Server:
             await self._stopping.wait()
             for listener in listeners:
                 await listener.drain(0.0)
-            scheduler = self.node.app.s3.scheduler
         held = scheduler.memory.used_bytes, scheduler.waiting_count
         require(held == (0, 0), NO_LEAK, f"reserved bytes and waiting steps: {held}")
 
