@@ -12,7 +12,8 @@ from tests.kit.waiting import wait_until
 __all__ = ["check_rate_limits"]
 
 _LIMIT = 20
-_REQUESTS = 60
+_REQUESTS = 160
+"""Enough to outweigh the burst, and the requests that pass before all processes have their shares."""
 
 
 def check_rate_limits(store: MixedCluster) -> None:
