@@ -189,18 +189,19 @@ class RequestBody:
         self._result = BodyDigests(self._size, digests.md5_digest(), values)
         return self._result
 
-    async def prefetch(self, spools: SpoolFile, size: int) -> None:
-        """Wait until about `size` more bytes have arrived, and keep them in a temporary file."""
+    async def prefetch(self, spools: SpoolFile, size: int) -> bool:
+        """Wait until about `size` more bytes have arrived, and keep them in a temporary file. Return False if that fails."""
         if self._running is not None:
             await (
                 self._running.end()
             )  # Pieces that wait to be hashed keep the previous block in memory.
         if self._spool is None:
-            self._spool = spools.new_spool()
+            self._spool = Spool(spools)
         wanted = size + size // _FRAMING_PART + _LOOKAHEAD_BYTES
         while len(self._spool) < wanted and not self._is_received:
             if not await self._spool.append(await self._next_bytes()):
-                return
+                return False
+        return True
 
     async def _pump(self) -> None:
         """Decode the next bytes of the body."""

@@ -12,9 +12,10 @@ import os
 import tempfile
 import weakref
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
+from threading import Lock
 from typing import IO, Final, NamedTuple, TypeVar
 
 import structlog
@@ -33,89 +34,84 @@ _PAGE_BYTES: Final = _SLOT_BYTES - 16
 """A slot also holds the authentication tag."""
 _PAGES_PER_READ: Final = 8
 _TIMEOUT_S: Final = 10.0
-_THREADS: Final = ThreadPool(2, thread_name_prefix="spool")
+_THREADS: Final = ThreadPool(4, thread_name_prefix="spool")
 
 _log = structlog.get_logger("objstore.http")
 
 
 class _Page(NamedTuple):
+    file: _OpenFile
     slot: int
     nonce: bytes
 
+    def write(self, plain: bytes) -> None:
+        sealed = self.file.cipher.encrypt(self.nonce, plain, None)
+        if os.pwrite(self.file.descriptor(), sealed, self.slot * _SLOT_BYTES) != len(sealed):
+            raise OSError("the drive is full")
+
+    def read(self) -> bytes:
+        sealed = os.pread(self.file.descriptor(), _SLOT_BYTES, self.slot * _SLOT_BYTES)
+        return self.file.cipher.decrypt(self.nonce, sealed, None)
+
 
 class _OpenFile:
-    """One file with its own key. A write that outlives its upload can only damage a page, which the reader detects."""
+    """One file with its own key. It is closed when no page refers to it."""
 
-    def __init__(self, directories: Sequence[Path | None]) -> None:
-        self._directories = directories
+    def __init__(self, directory: Path | None) -> None:
+        self._directory = directory
         self._file: IO[bytes] | None = None
-        self._cipher = aead.AESGCM(os.urandom(32))
+        self._opening = Lock()
         self._nonces = itertools.count()
         self._slots = itertools.count()
+        self.cipher = aead.AESGCM(os.urandom(32))
         self.free: list[int] = []
-        self.opening = asyncio.Lock()
-
-    @property
-    def is_open(self) -> bool:
-        return self._file is not None
-
-    def open(self) -> None:
-        for directory in self._directories:
-            if self._file is None:
-                try:
-                    self._file = tempfile.TemporaryFile(dir=directory, buffering=0)  # noqa: SIM115
-                except OSError:
-                    continue
-        if self._file is None:
-            raise OSError("no directory takes a temporary file")
 
     def __del__(self) -> None:
-        if self._file is not None:  # No thread uses it any more.
+        if self._file is not None:
             self._file.close()
+
+    def descriptor(self) -> int:
+        with self._opening:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile(dir=self._directory, buffering=0)  # noqa: SIM115
+            return self._file.fileno()
 
     def new_page(self) -> _Page:
         slot = self.free.pop() if self.free else next(self._slots)
-        return _Page(slot, next(self._nonces).to_bytes(12))
-
-    def write(self, pages: Sequence[_Page], data: bytes) -> None:
-        for number, page in enumerate(pages):
-            plain = data[number * _PAGE_BYTES : (number + 1) * _PAGE_BYTES]
-            sealed = self._cipher.encrypt(page.nonce, plain, None)
-            if os.pwrite(self._descriptor(), sealed, page.slot * _SLOT_BYTES) != len(sealed):
-                raise OSError("the drive is full")
-
-    def read(self, pages: Sequence[_Page]) -> bytes:
-        return b"".join(
-            self._cipher.decrypt(
-                page.nonce, os.pread(self._descriptor(), _SLOT_BYTES, page.slot * _SLOT_BYTES), None
-            )
-            for page in pages
-        )
-
-    def _descriptor(self) -> int:
-        return -1 if self._file is None else self._file.fileno()
+        return _Page(self, slot, next(self._nonces).to_bytes(12))
 
 
 class SpoolFile:
-    """Gives each upload its queue in the shared file."""
+    """The file that the uploads share. After an error, they continue in the next directory."""
 
     def __init__(self, directories: Sequence[Path] = ()) -> None:
-        """The first usable directory gets the file. Without any, the system's temporary directory does."""
-        self._directories: Sequence[Path | None] = directories or [None]
-        self._open: Callable[[], _OpenFile | None] = lambda: None
+        """Without directories, the file is in the system's temporary directory."""
+        self._directories: deque[Path | None] = deque(directories or [None])
+        self._current: Callable[[], _OpenFile | None] = lambda: None
 
-    def new_spool(self) -> Spool:
-        file = self._open()
-        if file is None:
-            file = _OpenFile(self._directories)
-            self._open = weakref.ref(file)
-        return Spool(file)
+    async def write(self, data: bytes) -> list[_Page]:
+        """Store whole pages, and return them. Return none if no directory takes them."""
+        for _ in range(len(self._directories)):
+            if (file := self._current()) is None:
+                file = _OpenFile(self._directories[0])
+                self._current = weakref.ref(file)
+            pages = [file.new_page() for _ in range(len(data) // _PAGE_BYTES)]
+            try:
+                await _in_thread(partial(_write, pages, data))
+            except OSError as error:
+                _log.debug("spool_failed", error=str(error))
+                if self._current() is file:
+                    self._directories.rotate(-1)
+                    self._current = lambda: None
+            else:
+                return pages
+        return []
 
 
 class Spool:
     """A queue of bytes, of which less than one page is in memory."""
 
-    def __init__(self, file: _OpenFile) -> None:
+    def __init__(self, file: SpoolFile) -> None:
         self._file = file
         self._pages: deque[_Page] = deque()
         self._tail = bytearray()
@@ -124,27 +120,17 @@ class Spool:
         return len(self._pages) * _PAGE_BYTES + len(self._tail)
 
     def __del__(self) -> None:
-        self._file.free += (page.slot for page in self._pages)
+        _free(self._pages)
 
     async def append(self, data: bytes) -> bool:
         """Add bytes. Return False if they had to stay in memory."""
-        file = self._file
         self._tail += data
-        pages = [file.new_page() for _ in range(len(self._tail) // _PAGE_BYTES)]
-        if not pages:
+        if len(self._tail) < _PAGE_BYTES:
             return True
-        size = len(pages) * _PAGE_BYTES
-        try:
-            if not file.is_open:
-                async with file.opening:
-                    await _in_thread(file.open)
-            await _in_thread(partial(file.write, pages, bytes(self._tail[:size])))
-        except OSError as error:
-            _log.debug("spool_failed", error=str(error))
-            return False
+        pages = await self._file.write(bytes(self._tail))
         self._pages += pages
-        self._tail = self._tail[size:]
-        return True
+        self._tail = self._tail[len(pages) * _PAGE_BYTES :]
+        return bool(pages)
 
     async def take(self) -> bytes:
         """Remove and return the oldest bytes. Raises `DriveUnavailable`."""
@@ -153,11 +139,21 @@ class Spool:
             return data
         pages = [self._pages.popleft() for _ in range(min(len(self._pages), _PAGES_PER_READ))]
         try:
-            return await _in_thread(partial(self._file.read, pages))
+            return await _in_thread(lambda: b"".join(page.read() for page in pages))
         except (OSError, crypto_errors.InvalidTag) as error:
             raise DriveUnavailable("the temporary file of an upload cannot be read") from error
         finally:
-            self._file.free += (page.slot for page in pages)
+            _free(pages)
+
+
+def _write(pages: Sequence[_Page], data: bytes) -> None:
+    for number, page in enumerate(pages):
+        page.write(data[number * _PAGE_BYTES : (number + 1) * _PAGE_BYTES])
+
+
+def _free(pages: Iterable[_Page]) -> None:
+    for page in pages:
+        page.file.free.append(page.slot)
 
 
 async def _in_thread(work: Callable[[], T]) -> T:

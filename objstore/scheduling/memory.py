@@ -7,7 +7,7 @@ Memory cannot be taken back from a slow client. So each kind of use stops at its
     SERVER   blocks whose bytes have arrived, which the drives free again
 
 Below the first two ceilings, an owner gets at most three times what is still free. So a tenant never takes the last byte.
-A request waits for a kind of memory only while it holds none of that kind or a later one, which rules out deadlocks.
+A request waits only for its first hold and for blocks. Blocks have their own share, and are freed without further waits.
 """
 
 from __future__ import annotations

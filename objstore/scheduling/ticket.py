@@ -62,8 +62,8 @@ class Ticket(Request):
         self.is_open = True
         self.account: Account | None = None
         """Set when the request is authorized."""
-        self.prefetch: Callable[[int], Awaitable[None]] | None = None
-        """Waits until so many more bytes of the request's body have arrived, without keeping them in memory."""
+        self.prefetch: Callable[[int], Awaitable[bool]] | None = None
+        """Waits until so many more bytes of the request's body have arrived, outside memory. Returns whether it could."""
         self.recheck: Callable[[], Awaitable[object]] | None = None
         """Authorizes the request again."""
         self._scheduler = scheduler
@@ -224,7 +224,7 @@ class Ticket(Request):
 
         If spare memory is short, the client has to send the block first. So slow uploads cannot occupy the budget.
         """
-        scheduler, hold = self._scheduler, self.spare()
+        scheduler, hold, use = self._scheduler, self.spare(), Use.SERVER
         try:
             if hold.try_resize(size):
                 return hold
@@ -236,8 +236,9 @@ class Ticket(Request):
                     if hold.size:
                         return hold
                     scheduler.stagnant_until = monotonic() + _STAGNANT_S
-                await self.prefetch(body_bytes)
-            hold = scheduler.memory.hold(self.lane, Use.SERVER)
+                if not await self.prefetch(body_bytes):
+                    use = Use.CLIENT
+            hold = scheduler.memory.hold(self.lane, use)
             if not hold.try_resize(size):
                 await self._wait_for(hold, size)
         except BaseException:

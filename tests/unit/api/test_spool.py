@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from objstore.api.spool import SpoolFile
+from objstore.api.spool import Spool, SpoolFile
 from objstore.model.errors import DriveUnavailable
 
 
@@ -21,7 +21,7 @@ def test_queues_that_share_the_file_return_their_own_bytes(tmp_path, seed):
     rng, spools = random.Random(seed), SpoolFile([tmp_path / "failed", tmp_path])
 
     async def upload():
-        spool, sent, got = spools.new_spool(), b"", b""
+        spool, sent, got = Spool(spools), b"", b""
         for _ in range(20):
             piece = rng.randbytes(rng.choice([0, 1, 1400, 65_520, 200_000]))
             assert await spool.append(piece)
@@ -39,9 +39,9 @@ def test_queues_that_share_the_file_return_their_own_bytes(tmp_path, seed):
 
 def test_the_file_has_no_plaintext_and_damage_is_an_error(tmp_path):
     async def story():
-        spool = SpoolFile([tmp_path]).new_spool()
+        spool = Spool(SpoolFile([tmp_path]))
         await spool.append(b"secret" * 50_000)
-        descriptor = spool._file._descriptor()
+        descriptor = spool._pages[0].file.descriptor()
         stored = os.pread(descriptor, 1_000_000, 0)
         assert len(stored) > 250_000
         assert b"secret" not in stored
@@ -54,8 +54,20 @@ def test_the_file_has_no_plaintext_and_damage_is_an_error(tmp_path):
 
 def test_without_a_usable_directory_the_bytes_stay_in_memory(tmp_path):
     async def story():
-        spool, data = SpoolFile([tmp_path / "failed"]).new_spool(), os.urandom(200_000)
+        spool, data = Spool(SpoolFile([tmp_path / "failed"])), os.urandom(200_000)
         assert not await spool.append(data)
+        assert await drained(spool) == data
+
+    asyncio.run(story())
+
+
+def test_a_queue_continues_in_the_next_directory_when_a_drive_fills_up(tmp_path, monkeypatch):
+    async def story():
+        spool, data = Spool(SpoolFile([tmp_path, tmp_path])), os.urandom(400_000)
+        assert await spool.append(data[:200_000])
+        full, write = spool._pages[0].file.descriptor(), os.pwrite
+        monkeypatch.setattr(os, "pwrite", lambda fd, *rest: 0 if fd == full else write(fd, *rest))
+        assert await spool.append(data[200_000:])
         assert await drained(spool) == data
 
     asyncio.run(story())
