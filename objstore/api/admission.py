@@ -22,6 +22,7 @@ _UPLOAD_BYTES: Final = 128 * KIB
 _UNSIZED_UPLOAD_BYTES: Final = 1 * MIB
 """Its first bytes are buffered to choose a scheme."""
 _FIRST_BYTES: Final = 1 * MIB
+_OF_LARGE_UPLOADS: Final = ("CreateMultipartUpload", "CompleteMultipartUpload")
 _NO_BODY: Final = BodyKind.NONE
 _STREAM: Final = BodyKind.STREAM
 
@@ -47,6 +48,8 @@ class Admission:
             if is_large := (length := _length(request) or 0) > small_max:
                 # Otherwise many uploads would begin before the first ones have work to show.
                 cost_s += min(length, _FIRST_BYTES) * RECEIVED_BYTE_S
+        if request is not None and request.method == "POST" and operation is not None:
+            is_large = is_large or operation.name in _OF_LARGE_UPLOADS
         lane = self._scheduler.lane_of(tenant, is_large=is_large)
         exchange.ticket = ticket = Ticket(self._scheduler, lane, exchange.scope.get(CLIENT))
         exchange.ticket_token = CURRENT.set(ticket)

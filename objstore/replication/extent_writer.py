@@ -166,6 +166,8 @@ class ExtentWriter:
                     pending.when_done(hold.release)
                     pending.when_done(upload.forget_written)
                     hold = ticket.spare()
+                if ticket.lane.is_held_back:
+                    await upload.settle()  # within the turn, so that the window bounds the writes
         finally:
             upload.is_reading = False
             hold.release()

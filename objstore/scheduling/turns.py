@@ -16,13 +16,17 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
+from collections.abc import Iterator
 from time import monotonic
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from objstore import machine
 from objstore.model.errors import SlowDown
 
-__all__ = ["PATIENCE_S", "WAIT_S_MAX", "Client", "Lane", "Request", "Turns"]
+__all__ = ["PATIENCE_S", "WAIT_S_MAX", "Client", "Lane", "LaneName", "Request", "Turns"]
+
+LaneName: TypeAlias = tuple[str, str]
+"""A tenant, and `small` or `large`."""
 
 WAIT_S_MAX: Final = 25.0
 """A request that has not begun is rejected after this time. The shortest read timeout of the AWS SDKs is 30 s."""
@@ -48,11 +52,17 @@ _PERIOD_S: Final = 0.125
 _USAGE_KEPT: Final = 0.75
 _LEFT_KEPT: Final = 0.97
 _RECENT_S: Final = 3.0
+_MEAN_S: Final = _PERIOD_S / (1 - _USAGE_KEPT)
+"""Aged sums, divided by this, are rates."""
+_LOADED_SHARE: Final = 0.02
 _EAGER_STEPS: Final = ((0.7, 0.5), (0.3, 1.5))
-"""Pairs of how busy the process is, and the mean number of steps in service from which a tenant then counts as eager.
+"""Pairs of how busy the process is, and the mean number of steps in service from which a lane then counts as eager.
 
-An eager tenant would do more if its requests finished sooner. Holding others back for it leaves capacity unused.
+An eager lane would do more if its requests finished sooner. Holding others back for it leaves capacity unused.
 """
+_SLOW_STEP_S: Final = 0.02
+_SLOW_OWN_STEP_S: Final = 0.05
+"""In a busy process, small steps that take so long hold back heavier tenants, or the large requests of their own tenant."""
 _AHEAD_RATIO: Final = 1.15
 _WINDOW_STEP: Final = 1.4
 
@@ -68,33 +78,44 @@ class Client(Protocol):
 
 
 class _Tenant:
-    __slots__ = ("large", "served_s", "small", "usage_s", "window_s")
+    __slots__ = ("large", "small", "usage_s")
 
     def __init__(self) -> None:
         self.small = Lane(self)
         self.large = Lane(self)
         self.usage_s = 0.0
         """The cost of its steps, in which older ones count less."""
-        self.served_s = 0.0
-        """The duration of the steps that ended in this period."""
-        self.window_s = _WINDOW_SHARED_S
 
 
 class Lane:
     """The small or the large requests of one tenant."""
 
-    __slots__ = ("begun", "left", "load_s", "open_count", "queue", "serving", "tenant", "usage_s", "used_at")  # fmt: skip
+    __slots__ = (
+        "begun", "left", "load_s", "open_count", "own_window_s", "queue", "served", "served_s", "serving", "tenant", "usage_s",
+        "used_at", "window_s",
+    )  # fmt: skip
 
     def __init__(self, tenant: _Tenant) -> None:
         self.tenant = tenant
         self.usage_s = self.load_s = self.used_at = 0.0
+        self.served = self.served_s = 0.0
+        """The number and the duration of its steps, aged like the usage."""
         self.left = 0.0
         """The clients that gave up, in which earlier ones count less."""
+        self.own_window_s = self.window_s = _WINDOW_SHARED_S
+        """What this process finds fair, and the least of that and what other processes do."""
         self.open_count = 0
         self.serving: dict[Request, None] = {}
         """Oldest first."""
         self.begun: deque[_Waiter] = deque()
         self.queue: deque[_Waiter] = deque()
+
+    @property
+    def is_held_back(self) -> bool:
+        return self.window_s < _WINDOW_SHARED_S
+
+    def is_slower_than(self, step_s: float) -> bool:
+        return self.served > _USAGE_KEPT**8 and self.served_s > step_s * self.served
 
     def rank(self) -> tuple[float, float]:
         return self.tenant.usage_s, self.usage_s
@@ -129,6 +150,10 @@ class Turns:
         self.is_shared = False
         """Whether the narrow bounds apply: several lanes were used recently, or clients are giving up."""
         self.charged_s = self.waited_s = 0.0
+        self.is_loaded = asyncio.Event()
+        """Set while `own_windows` has something to say."""
+        self.other_windows: dict[LaneName, float] = {}
+        """The windows to which other processes have narrowed lanes."""
         self._tenants: dict[str, _Tenant] = {}
         self._waiting: dict[Lane, None] = {}
         self._last: Lane | None = None
@@ -198,7 +223,8 @@ class Turns:
         lane, now = request.lane, monotonic()
         del lane.serving[request]
         lane.load_s = lane.load_s - request.step_s if lane.serving else 0.0
-        lane.tenant.served_s += now - request.step_at
+        lane.served += 1
+        lane.served_s += now - request.step_at
         request.step_s = 0.0
         self._serving_count -= 1
         if not self._serving_count:
@@ -233,7 +259,7 @@ class Turns:
     def _window_s(self, lane: Lane) -> float:
         if not self.is_shared:
             return _WINDOW_ALONE_S
-        window_s = min(lane.tenant.window_s, 2 * _WINDOW_SHARED_S / (len(self._waiting) or 1))
+        window_s = min(lane.window_s, 2 * _WINDOW_SHARED_S / (len(self._waiting) or 1))
         return window_s if lane is lane.tenant.large else window_s / 2
 
     def _release_soon(self) -> None:
@@ -289,42 +315,74 @@ class Turns:
             self._release_soon()
             asyncio.get_running_loop().call_later(_PERIOD_S, self._review)
 
+    def own_windows(self) -> dict[LaneName, float | None]:
+        """Return the lanes with much work, and their windows if this process holds them back."""
+        if (now := monotonic()) - self._period_at > _PERIOD_S:
+            self._end_period(now)
+        return {
+            name: lane.own_window_s if lane.own_window_s < _WINDOW_SHARED_S else None
+            for name, lane in self._lanes()
+            if lane.usage_s > _LOADED_SHARE * _MEAN_S or lane in self._waiting
+        }
+
+    def _lanes(self) -> Iterator[tuple[LaneName, Lane]]:
+        for name, tenant in self._tenants.items():
+            yield (name, "small"), tenant.small
+            yield (name, "large"), tenant.large
+
     def _end_period(self, now: float) -> None:
-        """Age the usage, forget idle tenants, and adjust the windows."""
+        """Adjust the windows, age the sums, and forget idle tenants."""
         period_s, self._period_at = now - self._period_at, now
-        if len(self._tenants) > 1:
-            self._balance(period_s)
+        self._balance(period_s)
         periods = period_s / _PERIOD_S
         kept, left_kept, used_count = _USAGE_KEPT**periods, _LEFT_KEPT**periods, 0
         for name, tenant in list(self._tenants.items()):
             tenant.usage_s *= kept
-            tenant.served_s = 0.0
             is_needed = False
             for lane in (tenant.small, tenant.large):
                 lane.usage_s *= kept
+                lane.served *= kept
+                lane.served_s *= kept
                 lane.left *= left_kept
                 is_used = now - lane.used_at < _RECENT_S
                 used_count += is_used + (lane.left >= _STORM_CLIENTS)
                 is_needed = is_needed or is_used or lane.open_count > 0
+            if tenant.usage_s > _LOADED_SHARE * _MEAN_S:
+                self.is_loaded.set()
             if not is_needed:
                 del self._tenants[name]
-        self.is_shared = used_count > 1
+        self.is_shared = used_count > 1 or bool(self.other_windows)
 
     def _balance(self, period_s: float) -> None:
-        """While the process is busy, narrow the windows of tenants that get more than an eager one.
+        """While the process is busy, narrow the windows of lanes that get more than one that suffers.
 
-        A tenant with few connections never waits for a turn. Only shorter queues below the scheduler raise its rate.
+        A tenant with few connections never waits for a turn. Only shorter queues below the scheduler help it.
         """
-        before_s, self._cpu_s = self._cpu_s, machine.wanted_cpu_s()
-        tenants, busy = self._tenants.values(), (self._cpu_s - before_s) / period_s
-        steps_min = next((steps for share, steps in _EAGER_STEPS if busy > share), math.inf)
-        eager = (one.usage_s for one in tenants if one.served_s > steps_min * period_s)
-        least_s = min(eager, default=None)
-        for tenant in tenants:
-            if least_s is not None and tenant.usage_s > _AHEAD_RATIO * least_s:
-                tenant.window_s = max(_WINDOW_S_MIN, tenant.window_s / _WINDOW_STEP)
-            elif least_s is None or tenant.usage_s <= least_s:
-                tenant.window_s = min(_WINDOW_SHARED_S, tenant.window_s * _WINDOW_STEP)
+        busy, before_s = 0.0, self._cpu_s
+        self._cpu_s = machine.wanted_cpu_s() if self.is_shared else math.inf
+        if self.is_shared:
+            busy = (self._cpu_s - before_s) / period_s
+        is_busy = busy > _EAGER_STEPS[0][0]
+        eager_s = _MEAN_S * next((steps for share, steps in _EAGER_STEPS if busy > share), math.inf)
+        suffering = (
+            one.usage_s
+            for one in self._tenants.values()
+            if one.small.served_s + one.large.served_s > eager_s
+            or (is_busy and one.small.is_slower_than(_SLOW_STEP_S))
+        )
+        least_s = min(suffering, default=math.inf)
+        for name, lane in self._lanes():
+            tenant, small = lane.tenant, lane.tenant.small
+            is_in_the_way = (
+                is_busy
+                and lane.usage_s > _AHEAD_RATIO * small.usage_s
+                and small.is_slower_than(_SLOW_OWN_STEP_S)
+            )
+            if is_in_the_way or tenant.usage_s > _AHEAD_RATIO * least_s:
+                lane.own_window_s = max(_WINDOW_S_MIN, lane.own_window_s / _WINDOW_STEP)
+            elif tenant.usage_s <= least_s:
+                lane.own_window_s = min(_WINDOW_SHARED_S, lane.own_window_s * _WINDOW_STEP)
+            lane.window_s = min(lane.own_window_s, self.other_windows.get(name, math.inf))
 
 
 def _still_waits(waiter: _Waiter, now: float) -> bool:

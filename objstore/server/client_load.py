@@ -1,4 +1,4 @@
-"""Client load across processes and nodes: the exchange of demands for rate limits, and the collection of usage.
+"""Client load across processes and nodes: the exchange of windows and of demands for rate limits, and the collection of usage.
 
 Each process that uses a limit reports its demand to the main process, which sends the sum of its node to all peers. No node
 waits for another. The demand of a silent process or node expires, and the others then divide its share.
@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import msgspec
 
 from objstore.iam.directory import Directory
+from objstore.model.errors import ObjstoreError
 from objstore.model.objects import BucketRecord
 from objstore.model.rate_limits import Subject
 from objstore.rpc.client import Client, RemoteNode
@@ -21,6 +23,7 @@ from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.scheduling.accounts import Accounts, Demands
 from objstore.scheduling.limits import Demand
+from objstore.scheduling.ticket import Scheduler
 from objstore.scheduling.usage import UsageReport
 from objstore.service.registry import BucketRegistry
 from objstore.tasks import Loop, gather
@@ -28,6 +31,7 @@ from objstore.tasks import Loop, gather
 __all__ = ["NodeLoad", "follow_limits", "report_to_main"]
 
 _EXPIRY_S: Final = 3.0
+_WINDOWS_S: Final = 0.25
 _COLLECT_S: Final = 0.03
 """The processes of a node report at the same moment, and one message to each peer covers them all."""
 
@@ -45,8 +49,11 @@ WORKER_USAGE: Final = Method[None, UsageReport]("owner.usage", 2.0)
 NODE_USAGE: Final = Method[None, UsageReport]("load.usage", 3.0)
 
 
-def follow_limits(accounts: Accounts, directory: Directory, registry: BucketRegistry) -> list[Loop]:
+def follow_limits(
+    scheduler: Scheduler, directory: Directory, registry: BucketRegistry
+) -> list[Loop]:
     """Pass the stored limits to a process's accounts, and return the loops that it must run."""
+    accounts = scheduler.accounts
 
     def on_bucket(name: str, record: BucketRecord | None) -> None:
         accounts.set_limit(Subject("", "bucket", name), record.rate_limit if record else None)
@@ -55,12 +62,38 @@ def follow_limits(accounts: Accounts, directory: Directory, registry: BucketRegi
         on_bucket(name, await registry.find(name))
 
     directory.on_rate_limit, registry.on_load = accounts.set_limit, on_bucket
-    return [accounts.share_limits, partial(accounts.follow_buckets, reload_limit)]
+    return [
+        accounts.share_limits,
+        partial(accounts.follow_buckets, reload_limit),
+        partial(share_windows, scheduler),
+    ]
+
+
+async def share_windows(scheduler: Scheduler) -> None:
+    """Hold a tenant back here as much as other processes do, because it shares their commits, drives and cores."""
+    while await scheduler.is_loaded.wait():
+        await asyncio.sleep(_WINDOWS_S)
+        windows, totals = scheduler.own_windows(), {}
+        own = {
+            name: Demand(waiting=one, processes=1) if one else Demand()
+            for name, one in windows.items()
+        }
+        with suppress(ObjstoreError):
+            totals = await scheduler.accounts.exchange("/windows", own)
+        scheduler.other_windows = {
+            name: total.waiting / total.processes
+            for name, total in totals.items()
+            if total.processes
+        }
+        if not windows:
+            scheduler.is_loaded.clear()
 
 
 def report_to_main(router: Router, accounts: Accounts, main: Client, name: str) -> None:
     """In a worker: exchange demands through the main process, and give it the usage."""
-    accounts.exchange = lambda demands: WORKER_DEMAND.call(main, DemandReport(name, demands))
+    accounts.exchange = lambda topic, demands: WORKER_DEMAND.call(
+        main, DemandReport(name + topic, demands)
+    )
     router.register_immediate(WORKER_USAGE, lambda _: accounts.usage())
 
 
@@ -79,6 +112,10 @@ class _Reports:
         return [demands for _, demands in self._latest.values()]
 
 
+def _has_demand(reports: Iterable[Demands]) -> bool:
+    return any(demand.processes for report in reports for demand in report.values())
+
+
 def _sum(reports: Sequence[Demands], keys: Iterable[tuple[str, str]]) -> Demands:
     return {key: sum((one[key] for one in reports if key in one), Demand()) for key in keys}
 
@@ -93,7 +130,7 @@ class NodeLoad:
         self._address = ""
         self._local, self._remote = _Reports(), _Reports()
         self._is_sending = False
-        accounts.exchange = lambda demands: self._exchange(DemandReport("", demands))
+        accounts.exchange = lambda topic, demands: self._exchange(DemandReport(topic, demands))
 
     def serve_workers(self, router: Router, workers: Callable[[], Iterable[Client]]) -> None:
         self._workers = workers
@@ -120,8 +157,9 @@ class NodeLoad:
         return self._accounts.usage().merged(results.responses.values())
 
     async def _exchange(self, report: DemandReport) -> Demands:
+        has_news = _has_demand(self._local.current())
         self._local.put(report)
-        if self._peers and not self._is_sending:
+        if self._peers and (has_news or _has_demand([report.demands])) and not self._is_sending:
             self._is_sending = True
             asyncio.get_running_loop().call_later(_COLLECT_S, self._send)
         return _sum(self._local.current() + self._remote.current(), report.demands)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from functools import partial
 from itertools import islice
+from time import monotonic
 from urllib.parse import quote
 
 import msgspec
@@ -80,6 +81,8 @@ __all__ = ["ObjectService", "ObjectStream"]
 
 _DELETES_AT_ONCE = 64
 _SHARED_DELETES_AT_ONCE = 32
+_PACED_S_MAX = 20.0
+"""Under a very low rate limit, a batch goes on at full speed after this time, before its client times out."""
 _SINGLE_PART = 1
 _ANY_WRITE = Conditions()
 _ANY_READ = ReadConditions()
@@ -182,14 +185,18 @@ class ObjectService:
                     await ticket.turn(KEY_S)
                 results[index] = await self._delete_entry(call, entries[index], bypasses=bypasses)
 
-        await ticket.obey(len(entries) // KEYS_PER_REQUEST, may_reject=True)
         if len(entries) * KEY_S > SMALL_S_MAX:
             await ticket.begin_large(KEY_S)
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
         at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
+        if ticket.account is not None and ticket.account.is_limited:
+            at_once = KEYS_PER_REQUEST
+        paced_until = monotonic() + _PACED_S_MAX
         while groups := list(
-            islice(left, _SHARED_DELETES_AT_ONCE if ticket.is_shared else at_once)
+            islice(left, min(at_once, _SHARED_DELETES_AT_ONCE) if ticket.is_shared else at_once)
         ):
+            if monotonic() < paced_until:
+                await ticket.obey(sum(map(len, groups)) / KEYS_PER_REQUEST)
             await ticket.turn(len(groups) * KEY_S)
             if ticket.is_abandoned():
                 raise Unavailable("the client closed the connection before all keys were deleted")
