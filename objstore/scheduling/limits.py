@@ -82,17 +82,19 @@ class TokenBucket:
         return growth * own.prompt_per_s + part * (limit - growth * total.prompt_per_s)
 
     async def take(self, amount: float, *, may_reject: bool) -> None:
-        """Wait until the work may start. With `may_reject`, raise `SlowDown` if too much is waiting already."""
+        """Wait until the work may start. With `may_reject`, the caller bounds the wait, and a full queue raises `SlowDown`."""
         self._refill()
         self._taken_s = self._filled_s
         if self._tokens >= 0 and not self.waiters:
             self._prompt += min(amount, self._tokens)
             self._charge(amount)
             return
-        is_hopeless = self._queued - self._tokens > self.limit * WAIT_S_MAX
-        if may_reject and (is_hopeless or len(self.waiters) >= _WAITERS_MAX):
+        if may_reject and len(self.waiters) >= _WAITERS_MAX:
             raise SlowDown
         if not amount:
+            while may_reject and self._queued - self._tokens > self.limit * WAIT_S_MAX:
+                await asyncio.sleep(_BURST_S)
+                self._refill()
             return
         turn: asyncio.Future[None] = self._loop.create_future()
         self.waiters.append((turn, amount))

@@ -94,11 +94,9 @@ class Ticket(Request):
         Return whether that took so long that the request should repeat its lookups.
         """
         since = monotonic()
-        if self.is_open and self.lane is self.lane.tenant.small:
+        if self.is_open:
             self._enlarge()
             await self.begin(cost_s)
-        else:
-            await self.turn(cost_s)
         await self._recheck_after(since)
         if memory_bytes:
             await self.reserve(memory_bytes, is_long=is_long)

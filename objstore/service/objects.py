@@ -186,7 +186,7 @@ class ObjectService:
                 results[index] = await self._delete_entry(call, entries[index], bypasses=bypasses)
 
         if len(entries) * KEY_S > SMALL_S_MAX:
-            await ticket.begin_large(KEY_S)
+            await ticket.begin_large(_SHARED_DELETES_AT_ONCE * KEY_S)
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
         at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
         if ticket.account is not None and ticket.account.is_limited:

@@ -201,3 +201,37 @@ def test_idle_tenants_are_forgotten(clock):
     assert scheduler.lane_of("downloading", is_large=False) is kept.lane
     assert len(scheduler._tenants) == 1
     assert not scheduler.is_shared
+
+
+@pytest.mark.parametrize(("busy", "is_held_back"), [(0.1, False), (1.0, True)])
+def test_a_busy_process_holds_back_the_tenant_that_makes_others_slow(
+    clock, monkeypatch, busy, is_held_back
+):
+    monkeypatch.setattr(turns.machine, "wanted_cpu_s", lambda: busy * clock.now)
+
+    async def story():
+        scheduler = shared(clock)
+        for _ in range(50):
+            light, heavy = opened(scheduler, "a"), opened(scheduler, "b")
+            await light.begin(REQUEST_S)
+            await heavy.begin(LISTING_S)
+            clock.now += 0.05
+            light.close()
+            heavy.close()
+        assert (light.lane.is_held_back, heavy.lane.is_held_back) == (False, is_held_back)
+        assert (scheduler.own_windows()["b", "small"] is not None) == is_held_back
+
+    asyncio.run(story())
+
+
+def test_a_process_adopts_the_narrow_window_of_another_until_that_ends(clock):
+    async def story():
+        scheduler = Scheduler()
+        ticket = opened(scheduler, "b")
+        for windows in ({("b", "small"): 0.001}, {}):
+            scheduler.other_windows = windows
+            clock.now += 0.2
+            assert not scheduler.own_windows()
+            assert ticket.lane.is_held_back == scheduler.is_shared == bool(windows)
+
+    asyncio.run(story())
