@@ -54,13 +54,13 @@ _LEFT_KEPT: Final = 0.97
 _RECENT_S: Final = 3.0
 _MEAN_S: Final = _PERIOD_S / (1 - _USAGE_KEPT)
 """Aged sums, divided by this, are rates."""
-_LOADED_SHARE: Final = 0.02
+_LOADED_STEPS: Final = 0.25
 _EAGER_STEPS: Final = ((0.7, 0.5), (0.3, 1.5))
 """Pairs of how busy the process is, and the mean number of steps in service from which a lane then counts as eager.
 
 An eager lane would do more if its requests finished sooner. Holding others back for it leaves capacity unused.
 """
-_SLOW_STEP_S: Final = 0.02
+_SLOW_STEP_S: Final = 0.008
 _SLOW_OWN_STEP_S: Final = 0.05
 """In a busy process, small steps that take so long hold back heavier tenants, or the large requests of their own tenant."""
 _AHEAD_RATIO: Final = 1.15
@@ -113,6 +113,10 @@ class Lane:
     @property
     def is_held_back(self) -> bool:
         return self.window_s < _WINDOW_SHARED_S
+
+    @property
+    def is_loaded(self) -> bool:
+        return self.served_s > _LOADED_STEPS * _MEAN_S or bool(self.queue or self.begun)
 
     def is_slower_than(self, step_s: float) -> bool:
         return self.served > _USAGE_KEPT**8 and self.served_s > step_s * self.served
@@ -322,7 +326,7 @@ class Turns:
         return {
             name: lane.own_window_s if lane.own_window_s < _WINDOW_SHARED_S else None
             for name, lane in self._lanes()
-            if lane.usage_s > _LOADED_SHARE * _MEAN_S or lane in self._waiting
+            if lane.is_loaded
         }
 
     def _lanes(self) -> Iterator[tuple[LaneName, Lane]]:
@@ -347,7 +351,7 @@ class Turns:
                 is_used = now - lane.used_at < _RECENT_S
                 used_count += is_used + (lane.left >= _STORM_CLIENTS)
                 is_needed = is_needed or is_used or lane.open_count > 0
-            if tenant.usage_s > _LOADED_SHARE * _MEAN_S:
+            if tenant.small.is_loaded or tenant.large.is_loaded:
                 self.is_loaded.set()
             if not is_needed:
                 del self._tenants[name]
