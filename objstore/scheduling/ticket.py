@@ -26,6 +26,7 @@ CLIENT: Final = "objstore.client"
 
 STALE_S: Final = 0.25
 """After a longer wait, a request is authorized again before it begins."""
+_LONG_QUEUE_S: Final = 0.02
 _CROWD_REQUESTS: Final = 32
 """A lane with this many requests gets no more of a listener's last connections and buffers."""
 _SPARE_WAIT_S: Final = 0.25
@@ -136,8 +137,9 @@ class Ticket(Request):
 
     @property
     def has_large_ahead(self) -> bool:
-        """Whether a large request of this tenant would now wait behind others."""
-        return bool(self.lane.tenant.large.queue)
+        """Whether a large request of this tenant would now wait long behind others."""
+        queue = self.lane.tenant.large.queue
+        return bool(queue) and monotonic() - queue[0].since > _LONG_QUEUE_S
 
     def is_abandoned(self) -> bool:
         client = self.client

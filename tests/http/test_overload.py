@@ -209,6 +209,7 @@ def test_large_requests_wait_while_small_ones_pass_and_abandoned_ones_are_droppe
             await until(lambda: lane.queue)
             listing, _ = await server.send(rendered(user.signed("GET", "/box")))
             await until(lambda: len(lane.queue) == 2)
+            await asyncio.sleep(0.05)
             assert await server.ask(user.signed("GET", "/box/old/1")) == (200, b"x")
             _, short = await server.ask(user.signed("GET", "/box", [("prefix", "old/1")]))
             assert short.count(b"<Key>") == 11
