@@ -86,7 +86,7 @@ class SpoolFile:
 
     def __init__(self, directories: Sequence[Path] = ()) -> None:
         """Without directories, the file is in the system's temporary directory."""
-        self._directories: deque[Path | None] = deque(directories or [None])
+        self._directories = deque[Path | None](directories) or deque([None])
         self._current: Callable[[], _OpenFile | None] = lambda: None
 
     async def write(self, data: bytes) -> list[_Page]:
