@@ -44,7 +44,7 @@ READING = [
     *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
     *("snapshot schedule list box", "snapshot restore box first --dry-run"),
     *("ldap list", "ldap test", "policy show readonly"),
-    *("limit list", "top"),
+    *("limit list", "top", "job throttle"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
