@@ -6,6 +6,7 @@ Drives are numbered through all nodes. The *promise* is the response to `GET tol
 from __future__ import annotations
 
 import http.client
+import re
 import shutil
 import subprocess
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -14,6 +15,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
+from objstore.observability.fatal import EXIT_CATALOG_FAILED
 from tests.kit.machines.ledger import Ledger, Request
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
@@ -256,10 +258,12 @@ class DriveRig(MixedCluster):
         return bool(self.processes)
 
     def _check_processes(self, *, is_promised: bool) -> None:
-        """Only a standalone server may refuse to start, and only if too many drives are missing."""
+        """Only a standalone server may refuse to start or end itself, and only if too many drives are missing."""
         for node, process in list(self.processes.items()):
             if (code := process.poll()) is not None:
-                is_refusal = code == 2 and len(self.nodes) == 1 and not is_promised
+                is_refusal = (
+                    code in {2, EXIT_CATALOG_FAILED} and len(self.nodes) == 1 and not is_promised
+                )
                 assert is_refusal, f"node {node} exited with {code}:\n{self.log(node)[-3000:]}"
                 del self.processes[node]
 
@@ -306,7 +310,9 @@ class DriveRig(MixedCluster):
 
     def check_logs(self) -> None:
         for node in self.nodes:
-            _, found, rest = self.log(node).partition("Traceback")
+            # `_check_processes` has judged whether the server was right to end.
+            log = re.sub(r"catalogue_failed.*?(?=Z \[|\Z)", "", self.log(node), flags=re.DOTALL)
+            _, found, rest = log.partition("Traceback")
             end = rest.partition("Z [")[0][-3000:]
             assert not found, f"node {node} logged a traceback:{end}"
 
