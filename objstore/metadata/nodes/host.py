@@ -45,9 +45,11 @@ DEMOTE_S: Final = 15.0
 RESIGN_S: Final = 5.0
 """How long reads of a damaged row are retried, counted from the leader's request that the coordinator replace it as leader."""
 RESIGN_AGAIN_S: Final = 600.0
-"""The minimum interval between a leader replica's requests to be replaced because of a damaged row.
+RESIGNATIONS_MAX: Final = 3
+"""How often in `RESIGN_AGAIN_S` a leader replica asks to be replaced because of a damaged row.
 
-Without this limit, a row that is damaged in all replicas would cause endless leader changes.
+Leadership can return from a replica in which another row is damaged. Without a limit, a row that is damaged in all replicas
+would cause endless leader changes.
 """
 
 
@@ -64,7 +66,7 @@ class NodeHost(ReplicaHost):
         self.clock: Callable[[], float] = monotonic
         self._down: dict[NodeId, float] = {}
         """The nodes that are down, and since when."""
-        self._resigned: dict[tuple[ReplicaId, PartitionId], tuple[Epoch, float]] = {}
+        self._resigned: dict[tuple[ReplicaId, PartitionId], dict[Epoch, float]] = {}
         """For each local replica and partition, the epoch and time of its last request to give up leadership due to damage."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
         self.board = SettledBoard()
@@ -169,7 +171,7 @@ class NodeHost(ReplicaHost):
         """Record that a read found the local leader's replica damaged, and return whether the read should be retried.
 
         If no other local replica can take over but a voter on another node is up, ask the coordinator for a new leader, at most
-        once per `RESIGN_AGAIN_S`. The change can take long if etcd is down, so the damaged replica keeps serving its intact rows
+        `RESIGNATIONS_MAX` times. The change can take long if etcd is down, so the damaged replica keeps serving its intact rows
         until then.
         """
         if super()._mark_unreadable(store, partition, error):
@@ -178,12 +180,15 @@ class NodeHost(ReplicaHost):
         if len(self._offline(others)) == len(others):
             return False
         key, epoch, now = (store.replica, partition), self._map.names[partition].epoch, monotonic()
-        if key not in self._resigned or now > self._resigned[key][1] + RESIGN_AGAIN_S:
-            self._resigned[key] = epoch, now
+        earlier = self._resigned.get(key, {}).items()
+        resigned = self._resigned[key] = {
+            old: at for old, at in earlier if now < at + RESIGN_AGAIN_S
+        }
+        if epoch not in resigned and len(resigned) < RESIGNATIONS_MAX:
+            resigned[epoch] = now
             self._mark_epoch_used(partition, epoch)
             self.on_change_to_report()
-        resigned_epoch, since = self._resigned[key]
-        return resigned_epoch == epoch and now < since + RESIGN_S
+        return epoch in resigned and now < resigned[epoch] + RESIGN_S
 
     # --- other nodes
 
