@@ -6,7 +6,6 @@ A failed `cluster` command reports that nothing changed only if that is certain.
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from typing import Final
 
@@ -32,7 +31,7 @@ def print_startup_error(error: StartupError, what: str) -> int:
     for cause in error.causes:
         click.echo(f"  - {with_store(cause)}", err=True)
     if error.next_step:
-        step = with_store(error.next_step).replace("`objstore-node ", f"`{_as_typed()} ")
+        step = with_store(error.next_step)
         click.echo(f"Next step: {step}", err=True)
         if " --" in step and _is_made():
             click.echo(
@@ -44,16 +43,6 @@ def print_startup_error(error: StartupError, what: str) -> int:
 def _is_made() -> bool:
     """Return whether `make run` started this process. It passes options only through ARGS."""
     return "MAKELEVEL" in os.environ and sys.argv[0] == ".venv/bin/objstore-node"
-
-
-def _as_typed() -> str:
-    """Return the name that runs this program from the user's shell: its path, unless it is on PATH."""
-    if shutil.which("objstore-node"):
-        return "objstore-node"
-    try:
-        return os.path.relpath(sys.argv[0])
-    except FileNotFoundError:  # the working directory was deleted
-        return sys.argv[0]
 
 
 class RequestError(Exception):

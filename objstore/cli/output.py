@@ -9,8 +9,9 @@ import shlex
 import shutil
 import stat
 import sys
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, redirect_stdout
+from collections.abc import Container, Iterable, Iterator
+from contextlib import contextmanager, redirect_stdout, suppress
+from typing import Final
 
 import click
 
@@ -29,9 +30,13 @@ __all__ = [
     "scheme_text",
     "show_progress",
     "space_line",
-    "store_options",
+    "suggest",
     "with_store",
 ]
+
+_STORE_OPTIONS: Final = frozenset(
+    {"url", "data", "config", "profile", "ca_file", "peer_address", "cluster_secret_file"}
+)
 
 
 def echo(line: str, *, err: bool = False) -> None:
@@ -72,30 +77,66 @@ def json_result(*, is_json: bool) -> Iterator[dict[str, object]]:
     echo_response(document, [], is_json=is_json)
 
 
-def store_options(command: str) -> str:
-    """Return the options with which the user named the store, as far as `command`, such as "scrub list", accepts them."""
+def suggest(command: str, *arguments: object, **options: object) -> str:
+    """Return a command line that a shell runs as printed, on the same store: `suggest("pitr list", bucket, prefix=prefix)`.
+
+    An option that is True is a flag, one that is False, None or "" is left out, and a list repeats it.
+    """
+    values = [_quoted(one) for one in arguments]
+    flags = [word for name, value in options.items() for word in _option(name, value)]
+    flags += _store_options(command, options)
+    has_dash = any(str(one).startswith("-") for one in arguments)
+    return " ".join(
+        [_program(), command, *([*flags, "--", *values] if has_dash else values + flags)]
+    )
+
+
+def with_store(text: str) -> str:
+    """Pass each `objstore-node ...` in backticks through `suggest`. Not for listings, where a key could contain one."""
+    return re.sub(r"`objstore-node ([^`]+)`", lambda one: f"`{suggest(one[1])}`", text)
+
+
+def _program() -> str:
+    """Return the name that runs this program from the user's shell: its path, unless it is on PATH."""
+    if not sys.argv[0].endswith("/objstore-node") or shutil.which("objstore-node"):
+        return "objstore-node"
+    with suppress(FileNotFoundError):  # the working directory was deleted
+        if "/" in (relative := os.path.relpath(sys.argv[0])).lstrip("./"):
+            return _quoted(relative)
+    return _quoted(sys.argv[0])
+
+
+def _store_options(command: str, own: Container[str]) -> Iterator[str]:
+    """Yield the options with which the user named the store, if the command accepts them and lacks them. None is a secret."""
     context = click.get_current_context(silent=True)
     if context is None or "--help" in command:
-        return ""
+        return
     found = context.find_root().command
     for word in command.split():
         if isinstance(found, click.Group):
             found = found.get_command(context, word) or found
     given = {"data": context.params.get("dirs"), **context.params}  # as in `backup DIR`
-    names = {"url", "config", "profile", "data", "peer_address", "cluster_secret_file"}
-    text = ""
-    for option in found.params:
-        if option.name in names and (value := given.get(option.name)):
-            for one in value if option.multiple else [value]:
-                text += f" {option.opts[0]} {shlex.quote(str(one))}"
-    return text
+    given["url"] = re.sub("//[^/]*@", "//", given.get("url") or "")
+    for name in (one.name or "" for one in found.params if one.opts[0] not in command.split()):
+        if name in _STORE_OPTIONS and name not in own:
+            yield from _option(name, given.get(name))
 
 
-def with_store(text: str) -> str:
-    """Add `store_options` to each `objstore-node ...` in backticks. Not for listings, where a key could contain one."""
-    return re.sub(
-        r"(?<=`objstore-node )[^`]+(?=`)", lambda one: one[0] + store_options(one[0]), text
-    )
+def _option(name: str, value: object) -> Iterator[str]:
+    for one in value if isinstance(value, list | tuple) else [value]:
+        if one is not False and one not in {None, ""}:
+            yield f"--{name.replace('_', '-')}"
+            yield from () if one is True else [_quoted(one)]
+
+
+def _quoted(value: object) -> str:
+    """Escapes of unprintable characters work only in `$'...'`. A shell would cut a word at NUL, so that becomes a placeholder."""
+    text = str(value)
+    if "\0" in text:
+        return "<a name with NUL, which only the console and the admin API accept>"
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + "".join(f"\\x{byte:02x}" for byte in text.encode(errors="surrogateescape")) + "'"
 
 
 def show_progress(line: str = "") -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -16,7 +15,7 @@ from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, hidden_alias
-from objstore.cli.output import echo_response
+from objstore.cli.output import echo_response, suggest, with_store
 
 __all__ = ["job", "paused_note", "resume", "throttle"]
 
@@ -84,7 +83,7 @@ def _lines(part: api.OtherJob, name: str, subject: str, state: str) -> list[str]
     done = f", {part.done}" + (f" of {part.total}" if part.total else "") + " done"
     text = subject + (done if part.done is not None and not part.progress else "") + work_text(part)
     row = f"{name:<18} {state:<8} {text.lstrip(',: ')}".rstrip()
-    return [row, f"  {part.error}"] if part.error else [row]
+    return [row, f"  {with_store(part.error)}"] if part.error else [row]
 
 
 @admin_command(
@@ -137,8 +136,7 @@ async def throttle(client: api.Client, percent: int | None, *, is_json: bool) ->
 
 def paused_note(dirs: Sequence[Path]) -> str:
     """Return what `restore` prints about the paused jobs."""
-    data = shlex.join(word for directory in dirs for word in ("--data", str(directory)))
     return (
         "Lifecycle, replication and notifications are paused, and unfinished point-in-time restores are cancelled. "
-        f"Check the rules and targets, then resume the jobs with: objstore-node job resume all {data}"
+        f"Check the rules and targets, then resume the jobs with: {suggest('job resume', 'all', data=list(dirs))}"
     )

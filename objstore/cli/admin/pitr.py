@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shlex
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -17,7 +16,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, command_group, duration, option_group
-from objstore.cli.output import echo_response, echo_row, show_progress, store_options, with_store
+from objstore.cli.output import echo_response, echo_row, show_progress, suggest, with_store
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
@@ -27,11 +26,6 @@ __all__ = ["change_lines", "pitr", "restore_options", "run_restore"]
 
 _POLL_S: Final = 0.25
 _PHASES: Final = {"check": "Checking", "copy": "Copying", "delete": "Deleting"}
-_HINTS: Final = {
-    "WouldDestroyData": "To keep what the restore replaces, run `objstore-node pitr window {bucket} 7d` and repeat it with "
-    "--allow-incomplete. To destroy it, add --allow-data-loss.",
-    "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
-}
 _NEXT_STEPS: Final = {
     "incomplete restore": " To do that, add --allow-incomplete.",
     "reaches back": " Use that time or a later one for --at. `pitr list` shows the time for each deleted key.",
@@ -86,7 +80,6 @@ pitr: Final = command_group(
 @click.argument("bucket")
 @click.option("--prefix", default="", metavar="PREFIX", help="List only keys with this prefix.")
 async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) -> None:
-    store = store_options("pitr restore")
     after: str | None = ""
     note = "Found no deleted keys to restore. Only versioning or a window (`pitr window`) from before a deletion keeps them."
     while after is not None:
@@ -97,8 +90,8 @@ async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) ->
                 raise
             raise RequestError(error.code, _OLD_SERVER) from error
         for one, row in api.rows(page, "keys", page.keys):
-            flag = " --allow-incomplete" if one.allow_incomplete else ""
-            command = f"objstore-node pitr restore {query['bucket']}{_option('prefix', one.key)} --at {one.at}{flag}{store}"
+            when = {"at": one.at, "allow_incomplete": one.allow_incomplete}
+            command = suggest("pitr restore", query["bucket"], prefix=one.key, **when)
             risk = " (WARNING: also reverts or deletes longer keys)" if one.is_prefix else ""
             echo_row(row, f"Deleted {one.deleted}, undo{risk} with: {command}", is_json=is_json)
             note = "A restore also reverts or deletes other keys that start with its --prefix. Add --dry-run to check first."
@@ -154,8 +147,8 @@ async def run_restore(
         run = await _wait(client, run)
     echo_response(run, _report(run), is_json=is_json)
     if run.state == "done" and not (run.restored or run.failed or run.snapshot):
-        hint = f"To get a deleted object back, run `objstore-node pitr list {run.bucket}`. It shows the time to restore to."
-        click.echo(with_store(hint), err=True)
+        hint = f"To get a deleted object back, run `{suggest('pitr list', run.bucket)}`. It shows the time to restore to."
+        click.echo(hint, err=True)
     return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
 
 
@@ -279,11 +272,15 @@ def change_lines(run: api.Restore) -> Iterator[str]:
 
 def _notes(run: api.Restore) -> Iterator[str]:
     if run.error:
-        yield run.error
+        yield with_store(run.error)
     codes = {failure.code for failure in run.failures}
-    hints = (hint.format(bucket=run.bucket) for code, hint in _HINTS.items() if code in codes)
-    yield from map(with_store, hints)
-    prefix, store = _option("prefix", run.prefix), store_options("pitr restore")
+    if "WouldDestroyData" in codes:
+        yield (
+            f"To keep what the restore replaces, run `{suggest('pitr window', run.bucket, '7d')}` and repeat it with "
+            "--allow-incomplete. To destroy it, add --allow-data-loss."
+        )
+    if "DeletionWithheld" in codes:
+        yield "Resolve the other failures and repeat the restore, or add --delete-after-failures."
     if run.customer_encrypted:
         yield f"SSE-C: {counted(run.customer_encrypted, 'object')} can be read only with the earlier key."
     if not run.exact:
@@ -292,23 +289,14 @@ def _notes(run: api.Restore) -> Iterator[str]:
         yield "This dry run changed nothing."
     elif undo := run.undo_snapshot:
         yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
-        yield f"  objstore-node snapshot restore {run.bucket} {undo}{prefix}{store}"
+        yield f"  {suggest('snapshot restore', run.bucket, undo, prefix=run.prefix)}"
     elif (run.restored or run.deleted) and not run.snapshot:
         scope = " the same prefix" if run.prefix else ""
-        flag = "" if run.exact else " --allow-incomplete"
-        option = flag and f" with{flag}"
+        option = "" if run.exact else " with --allow-incomplete"
         yield f"To undo it, restore{scope} to {run.started}{option}"
-        yield f"  objstore-node pitr restore {run.bucket} --at {run.started}{prefix}{flag}{store}"
+        yield f"  {suggest('pitr restore', run.bucket, at=run.started, prefix=run.prefix, allow_incomplete=not run.exact)}"
         if run.allow_data_loss and not run.exact:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
-
-
-def _option(name: str, value: object) -> str:
-    """Return an option for a shell, or "" without a value. Escapes of unprintable characters work only in `$'...'`."""
-    text = str(value or "")
-    if not text.isprintable():
-        return f" --{name} $'" + "".join(f"\\x{byte:02x}" for byte in text.encode()) + "'"
-    return f" --{name} {shlex.quote(text)}" if text else ""
 
 
 def _window_lines(found: api.RestoreWindowStatus) -> Iterator[str]:

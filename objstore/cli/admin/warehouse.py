@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
@@ -19,7 +18,7 @@ from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, restrict_output_file, with_store
+from objstore.cli.output import echo, echo_response, restrict_output_file, suggest, with_store
 
 __all__ = ["warehouse"]
 
@@ -252,7 +251,7 @@ def _rollback_lines(found: api.TableRollback, bucket: str, table: str) -> Iterat
     else:
         yield f"No file was deleted. Snapshot {undo} keeps the bucket as it was before. Delete it to free its space."
         if found.state == "done" and before:
-            yield f"To undo the rollback: objstore-node warehouse rollback {bucket} {shlex.quote(before)} --snapshot {undo}"
+            yield f"To undo the rollback: {suggest('warehouse rollback', bucket, before, snapshot=undo)}"
         elif found.state == "done":
             yield "To undo the rollback, drop the table again."
 

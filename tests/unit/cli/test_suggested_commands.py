@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import subprocess
 
 import boto3
 import click
@@ -13,7 +14,7 @@ from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.cli.output import with_store
+from objstore.cli.output import suggest, with_store
 from objstore.testing import S3Server
 
 
@@ -96,6 +97,32 @@ def test_a_hint_gets_only_options_that_its_command_accepts(given, command, added
             with_store(f"Run `objstore-node {command}`.")
             == f"Run `objstore-node {command}{added}`."
         )
+
+
+@pytest.mark.parametrize("name", ["-x", "--", "a b", "it's `id` $(id) *", "a\nb\x1b", "é\u202e"])
+def test_a_shell_passes_any_name_to_the_command(name):
+    with click.Context(cli) as context:
+        context.params = {"url": "http://me:secret@host:1", "data": ("-my data",)}
+        line = suggest("snapshot restore", "box", name, prefix=name, dry_run=True, no_wait=False)
+        script = f"objstore-node() {{ printf '%s\\0' \"$@\"; }}; {line}"
+        words = subprocess.check_output(["bash", "-c", script]).decode().split("\0")[2:-1]
+        command = cli.get_command(context, "snapshot").commands["restore"]
+        given = command.make_context("restore", words).params
+    assert line.isprintable()
+    assert (given["snapshot"], given["prefix"], given["url"]) == (name, name, "http://host:1")
+    assert (given["dry_run"], given["no_wait"]) == (True, False)
+    assert list(map(str, given["data"])) == ["-my data"]
+
+
+def test_a_name_with_nul_is_not_cut_to_another_name():
+    assert "secret" not in suggest("pitr list", "box", prefix="secret\0.bak")
+
+
+def test_a_hint_keeps_its_own_options():
+    with click.Context(cli) as context:
+        context.params = {"url": "http://a", "profile": "ops"}
+        once = with_store("`objstore-node status --url http://b`")
+        assert with_store(once) == once == "`objstore-node status --url http://b --profile ops`"
 
 
 def test_backup_and_restore_explain_their_result(server, tmp_path):
