@@ -82,6 +82,14 @@ groups:
           summary: A node is running but not ready.
           description: "{{ $labels.instance }} fails its readiness check."
           runbook: docs/runbook.md#objstorenodenotready
+      - alert: ObjstoreHealthUnknown
+        expr: objstore_health{state="unknown"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The health of the store is unknown.
+          description: "{{ $labels.instance }} cannot make all checks of the health report."
+          runbook: docs/runbook.md#objstorehealthunknown
       - alert: ObjstorePeerUnreachable
         expr: max by (namespace, job) (objstore_peers_disconnected) > 0
         for: 5m

@@ -15,7 +15,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.control.store import ControlStore
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory, KnownDrive
-from objstore.jobs.rebalance_progress import read_progress, space_advice
+from objstore.jobs.rebalance_progress import lack_of_space
 from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
@@ -74,13 +74,13 @@ class Cluster(msgspec.Struct, frozen=True):
     cluster_id: str
     node_id: str
     state: str
-    """`ready`, `starting` or `draining`."""
+    """`ready`, `starting` or `draining`; `stopped` if a command has opened the store without a server."""
     scheme: str
     """`k+m`: k data shards and m parity shards."""
     durable_shards_min: int
     """The number of shards that must be durable before a write is acknowledged; more if a node holds several."""
     problems: dict[str, str]
-    """Current problems by subject, with the recommended action."""
+    """The problems of the responding node by subject, with the recommended action. `GET health` has those of the store."""
     drives: list[Drive]
     ring: RingShape
     released: list[Drive] = []
@@ -130,9 +130,8 @@ class StoreView:
         """This problem is no readiness notice, because those are public and it names directories."""
         with suppress(ObjstoreError, TimeoutError):
             async with asyncio.timeout(_TIMEOUT_S):
-                move = await read_progress(self.control)
-            if move and move.ring_version == self.rings.version and move.missing_bytes:
-                return {"rebalance": space_advice(move)}
+                if text := await lack_of_space(self.control, self.rings.version):
+                    return {"rebalance": text}
         return {}
 
     async def list_drives(self) -> list[Drive]:

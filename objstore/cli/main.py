@@ -134,7 +134,8 @@ _LAZY_COMMANDS: Final = {
         for name in ("bucket", "drive", "job", "report", "snapshot", "target")
     },
     **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
-    **dict.fromkeys(("explain", "locate", "search", "share", "status"), "admin.api_commands"),
+    **dict.fromkeys(("explain", "locate", "search", "share"), "admin.api_commands"),
+    "status": "admin.status",
     **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
     **dict.fromkeys(("limit", "top"), "admin.limits"),
     "account": "admin.buckets",

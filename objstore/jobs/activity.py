@@ -84,9 +84,9 @@ class JobActivity:
     def register(self, router: Router) -> None:
         router.register(_FIGURES, self._respond)
 
-    async def collect(self) -> ClusterActivity:
+    async def collect(self, timeout_s: float | None = None) -> ClusterActivity:
         jobs = (await self._respond(None)).jobs
-        responses, errors = await _FIGURES.broadcast(self._peers, None)
+        responses, errors = await _FIGURES.broadcast(self._peers, None, timeout_s=timeout_s)
         shared = {
             job.title or job.name for job in self._runner.jobs if job.scope is Scope.COORDINATOR
         }

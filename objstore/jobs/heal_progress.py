@@ -36,7 +36,7 @@ class HealProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HealingStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The rebuild and the rebalance of a cluster. Each is null unless it is running."""
+    """The rebuild and the rebalance of a store. Each is null unless it is running."""
 
     rebuild: HealProgress | None = None
     rebalance: HealProgress | None = None

@@ -15,6 +15,7 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = [
     "MoveProgress",
+    "lack_of_space",
     "loss_advice",
     "note_progress",
     "obstacle",
@@ -88,6 +89,12 @@ def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) ->
         f"{progress.cause or 'a drive is offline'}. Start the offline node, free space on its drives, or "
         "`objstore-node cluster remove` it. The rebalance retries automatically."
     )
+
+
+async def lack_of_space(control: ControlStore, ring_version: int) -> str:
+    """Return `space_advice` for the rebalance to a ring."""
+    move = await read_progress(control)
+    return space_advice(move) if move and move.ring_version == ring_version else ""
 
 
 def space_advice(progress: MoveProgress) -> str:

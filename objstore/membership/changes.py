@@ -248,11 +248,8 @@ class RingChanges:
     async def problems(self) -> list[Problem]:
         """Report nodes that get no data, and a rebalance that makes no progress."""
         found = list(idle_nodes(list((await list_nodes(self._control)).values())))
-        # The nodes report an unavailable etcd themselves.
-        with suppress(TimeoutError, ObjstoreError):
-            async with asyncio.timeout(_LOOKUP_S):
-                if text := await self._obstacle():
-                    found.append(Problem(name="rebalance", text=text))
+        if text := await self._obstacle():
+            found.append(Problem(name="rebalance", text=text))
         return found
 
     async def _obstacle(self) -> str:

@@ -1,33 +1,46 @@
-"""Cluster diagnosis: collects the problems of every node, and finds settings that differ between nodes."""
+"""Diagnosis: collects the problems of every node, and finds settings that differ between nodes."""
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from objstore.cluster.peers.peers import Peers
 from objstore.config.root_keys import RootKeys
 from objstore.config.setting_table import Kind, Scope, SettingRow
 from objstore.config.settings import Settings, setting_rows, value_of
 from objstore.drives.inventory import DriveInventory
+from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
+from objstore.rpc.router import is_unknown_method
+
+if TYPE_CHECKING:
+    from objstore.cluster.peers.peers import Peers
 
 __all__ = [
     "DRIVE_HEALING",
+    "LINKS",
+    "NODE_CHECK_S",
     "PROBLEMS",
+    "UNKNOWN",
+    "UNSUPPORTED",
     "Diagnosis",
     "NodeCondition",
     "Problem",
+    "attempt",
     "drive_problems",
+    "no_response",
     "problems_in",
     "shared_settings",
 ]
+
+T = TypeVar("T")
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,11 +68,17 @@ class NodeCondition(msgspec.Struct, frozen=True, kw_only=True):
 
 DRIVE_HEALING: Final = "drive-healing"
 """The name of a drive's problem while its contents are moving, or will move without an operator."""
+LINKS: Final = "links"
+"""The name of the problem of nodes that cannot reach some of the others."""
+UNKNOWN: Final = "unknown"
+"""The name of the problem that stands for a check which could not be made."""
+UNSUPPORTED: Final = "unsupported"
+"""Likewise, if the node lacks the check, because it is still starting or runs an older release."""
+NODE_CHECK_S: Final = 5.0
+_CHECK_S: Final = 10.0
 PROBLEMS: Final = Method[None, list[Problem]]("cluster.problems", 10.0)
-_CONDITION: Final = Method[None, NodeCondition]("node.condition", 3.0)
+_CONDITION: Final = Method[None, NodeCondition]("node.condition", NODE_CHECK_S)
 
-_SHOWN_ELSEWHERE: Final = frozenset({"nodes"})
-"""Notices that the table of nodes already covers."""
 _KMS_SECRET: Final = "kms_secret_key"  # noqa: S105 - the name of a setting
 _COMPARED: Final = {
     row.name: row
@@ -113,16 +132,44 @@ def _text_of(row: SettingRow, value: Any) -> str:
     return (",".join(sorted(set(value))) if row.kind is Kind.TEXTS else str(value)) or "none"
 
 
+async def attempt(
+    subject: str, check: Callable[[], Awaitable[T]], failed: list[Problem]
+) -> T | None:
+    """Return the result of a check. If it fails or takes too long, add a problem to `failed` and return None."""
+    try:
+        async with asyncio.timeout(_CHECK_S):
+            return await check()
+    except (ObjstoreError, TimeoutError) as error:
+        name = (
+            UNSUPPORTED
+            if isinstance(error, ObjstoreError) and is_unknown_method(error)
+            else UNKNOWN
+        )
+        failed.append(
+            Problem(
+                name=name,
+                text=f"{subject} could not be checked: {str(error) or 'no response in time'}",
+            )
+        )
+        return None
+
+
+def no_response(subject: str, address: str) -> Problem:
+    text = f"{subject} could not be checked: the node did not respond"
+    return Problem(name=UNKNOWN, text=text, nodes=(address,))
+
+
 def problems_in(conditions: Mapping[str, NodeCondition]) -> list[Problem]:
     """Combine the reports of nodes, given by address. A problem that several nodes report is listed once. Pure."""
     reporters: dict[tuple[bool, str, str], list[str]] = {}
     for address, condition in conditions.items():
         for is_blocking, found in ((True, _failed(condition)), (False, condition.notices)):
             for name, text in found.items():
-                if is_blocking or name not in _SHOWN_ELSEWHERE:
-                    nodes = reporters.setdefault((is_blocking, name, text), [])
-                    if is_blocking or name not in condition.remote_notices:
-                        nodes.append(address)
+                nodes = reporters.setdefault(
+                    (is_blocking, LINKS if name == "nodes" else name, text), []
+                )
+                if address and (is_blocking or name not in condition.remote_notices):
+                    nodes.append(address)
     problems = [
         Problem(name=name, text=text, nodes=tuple(nodes), is_blocking=is_blocking)
         for (is_blocking, name, text), nodes in reporters.items()
@@ -183,8 +230,8 @@ class Diagnosis:
 
     def __init__(self, readiness: Readiness) -> None:
         self.settings: dict[str, str] = {}
-        self.cluster_checks: list[Callable[[], Awaitable[Sequence[Problem]]]] = []
-        """Find the problems that belong to no single node."""
+        self.store_checks: dict[str, Callable[[], Awaitable[Sequence[Problem]]]] = {}
+        """Find the problems that belong to no single node, by their subject."""
         self._readiness = readiness
         self._address = ""
         self._others: Sequence[RemoteNode] = ()
@@ -195,11 +242,14 @@ class Diagnosis:
         peers.router.register(PROBLEMS, self.problems)
 
     async def problems(self, _request: None = None) -> list[Problem]:
-        """Return the problems of the cluster and of all nodes that respond."""
-        found = problems_in(await self._conditions())
-        for check in self.cluster_checks:
-            found += await check()
-        return found
+        """Return the problems of the store and of all nodes."""
+        conditions = await self._conditions()
+        found = problems_in(conditions)
+        silent = (peer.address for peer in self._others if peer.address not in conditions)
+        failed = [no_response("its readiness", address) for address in silent]
+        for subject, check in self.store_checks.items():
+            found += await attempt(subject, check, failed) or ()
+        return found + failed
 
     async def differing_settings(self) -> list[Problem]:
         return list(_differences(await self._conditions()))

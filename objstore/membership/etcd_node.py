@@ -130,7 +130,7 @@ class EtcdNode:
         self.admission: Admission | None = None
         """None if this node cannot run a member, and so has nothing to test."""
         peers.router.register(PART, self._respond)
-        peers.router.register(ETCD_VERSIONS, self._versions)
+        peers.router.register(ETCD_VERSIONS, self.versions)
         peers.router.register(_REACH, self._reach)
 
     def note_failure(self, error: Exception) -> None:
@@ -285,7 +285,7 @@ class EtcdNode:
             if not peer.is_connected or self._peers.watch.health(peer.node_id) >= Health.DOWN
         }
 
-    async def _versions(self, _request: None) -> dict[str, str]:
+    async def versions(self, _request: None = None) -> dict[str, str]:
         """A node of release 0.2.0 reports no version, so its running member is asked."""
         parts = {} if self._is_foreign else await self.parts(list(self._nodes))
         older = {

@@ -29,6 +29,8 @@ class NodeState(Enum):
     STARTING = "starting"
     READY = "ready"
     DRAINING = "draining"
+    STOPPED = "stopped"
+    """A command has opened the store, and no server runs."""
 
 
 class Readiness:
@@ -75,10 +77,10 @@ class Readiness:
         """Return what somebody should do, by name."""
         return {name: text for name, notice in self._notices.items() if (text := notice())}
 
-    def become_ready(self) -> None:
+    def become_ready(self, *, is_serving: bool = True) -> None:
         """Say that all promises of the start are kept; ignored once draining has begun."""
         if self.state is NodeState.STARTING:
-            self.state = NodeState.READY
+            self.state = NodeState.READY if is_serving else NodeState.STOPPED
 
     def announce_drain(self) -> None:
         """Say that draining is about to begin: whoever asks shall send new work elsewhere, which is still done here."""

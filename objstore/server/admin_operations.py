@@ -19,11 +19,14 @@ from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
 from objstore.admin.store import StoreView
 from objstore.admin.targets import TargetsApi
+from objstore.admin.tolerance import tolerance_operations
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History
+from objstore.membership.health_report import HealthReport
 from objstore.server.backends.interface import Backend
 from objstore.server.client_load import NodeLoad
+from objstore.server.health import HealthMonitor
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
 from objstore.service.failed_events import FailedEvents
@@ -32,10 +35,11 @@ from objstore.service.imports import ImportReports
 __all__ = ["store_operations"]
 
 
-def store_operations(
+def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     backend: Backend,
     path: RequestPath,
     activity: JobActivity,
+    health: HealthMonitor,
     history: History,
     guard: ClockGuard,
     load: NodeLoad,
@@ -50,6 +54,14 @@ def store_operations(
         control=backend.control,
     )
     yield from store.operations()
+    yield Operation(
+        method="GET",
+        path="health",
+        summary="Get the health report of the whole store.",
+        serve=lambda _principal, _: health.report(),
+        response=HealthReport,
+        action="objstore:GetCluster",
+    )
     yield retire_operation(backend.drive_mark_out, backend.failure_domain)
     yield capacity_operation(store, path.gateway.registry, backend.catalog, backend.space_meter)
     yield Operation(
@@ -89,4 +101,5 @@ def store_operations(
     names = path.gateway.directory, path.gateway.identities, path.gateway.registry
     yield from RateLimitsApi(*names).operations()
     yield load_operation(load.usage, *names)
+    yield from tolerance_operations(backend.tolerance_handler())
     yield from backend.admin_operations()

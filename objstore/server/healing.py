@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, cast
 
 from objstore.integrity.scrub.service import Scrub
-from objstore.jobs.heal_progress import HEALING, HealingStatus, HealProgress
+from objstore.jobs.heal_progress import HealProgress
 from objstore.jobs.healing import HealingJob, HealingNodes
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebalance_progress import read_throttle
 from objstore.jobs.rebuild import Rebuilder
-from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
@@ -24,8 +21,6 @@ if TYPE_CHECKING:
     from objstore.drives.cluster_drives import ClusterDrives
 
 __all__ = ["healing_jobs"]
-
-_PRUNE_S: Final = 2.0
 
 
 def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Rebuilder, Rebalancer]:
@@ -60,21 +55,9 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         directory_of=directory_of,
     )
 
-    async def status(_request: None) -> HealingStatus:
-        # Listing drops the objects that were just deleted, which `cluster wait` must not report as lost.
-        with suppress(ObjstoreError, TimeoutError):
-            async with asyncio.timeout(_PRUNE_S):
-                await scrub.unrecoverable()
-        return HealingStatus(
-            rebuild=(await rebuilder.status()).progress,
-            rebalance=(await rebalancer.status()).progress,
-            unrecoverable=await scrub.count_unrecoverable(),
-        )
-
     if peers is not None:
         rebuilder.register(peers.router)
         rebalancer.register(peers.router)
-        peers.router.register(HEALING, status)
     path.parts.metrics.add(*_progress_gauges((rebuilder, rebalancer), backend.is_coordinator))
     path.parts.metrics.add(
         Gauge(

@@ -47,6 +47,7 @@ from objstore.server.backends.interface import Backend, in_service
 from objstore.server.client_load import NodeLoad
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
 from objstore.server.gateway.instruments import check_instruments
+from objstore.server.health import HealthMonitor
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs, open_scrub
@@ -142,16 +143,17 @@ async def open_node(
         )
         jobs += [watch_space(backend, readiness), _key_monitor(process, path)]
         jobs += filter(None, [*scrub.jobs, guard, history, folders])
-        runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
+        health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
+        runner = JobRunner(
+            [*jobs, health], None if backend.peers is None else backend.is_coordinator
+        )
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity, load = _job_activity(runner, backend), _node_load(backend, path, workers)
         await _start_jobs(process, runner, scrub)
-
         app = path.gateway.application(backend.settings, endpoints)
-        console.make = partial(
-            _make_console, backend, path, app, activity, history, guard, scrub, pauses, load
-        )
-        readiness.become_ready()
+        sources = activity, health, history, guard, scrub, pauses, load
+        console.make = partial(_make_console, backend, path, app, *sources)
+        readiness.become_ready(is_serving=mode is Mode.SERVER)
         yield Node(
             app,
             readiness,
@@ -399,6 +401,7 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     path: RequestPath,
     app: NodeApp,
     activity: JobActivity,
+    health: HealthMonitor,
     history: History,
     guard: ClockGuard,
     scrub: Scrub,
@@ -410,7 +413,7 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
-    operations = list(store_operations(backend, path, activity, history, guard, load))
+    operations = list(store_operations(backend, path, activity, health, history, guard, load))
     operations += [*ScrubView(scrub).operations(), resume_operation(pauses)]
     apps = mount_console(path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap

@@ -84,6 +84,19 @@ HEAL_PROGRESS = {
 }
 SPACE = {"logical_bytes": 9, "physical_bytes": 3, "is_physical_partial": True}
 ADDED = {
+    "cluster.health": (
+        Method,
+        [b""],
+        [
+            pack(
+                {
+                    "health": "unknown",
+                    "problems": [{"name": "unknown", "text": "t"}],
+                    "fault_tolerance": TOLERANCE,
+                }
+            )
+        ],
+    ),
     "cluster.healing": (
         Method,
         [b""],

@@ -257,8 +257,23 @@ declare namespace Api {
     bytes_left: number;
     left_s: number | null;
   };
+  type HealingStatus = {
+    rebuild: HealProgress | null;
+    rebalance: HealProgress | null;
+    unrecoverable: number;
+  };
   type HealingThrottle = {
     percent: number;
+  };
+  type HealthReport = {
+    health: "degraded" | "failing" | "healing" | "healthy" | "unknown";
+    problems: Array<Problem>;
+    nodes: Array<NodeView>;
+    safety: Redundancy | null;
+    feature_level: LevelStatus | null;
+    fault_tolerance: FaultTolerance | null;
+    healing: HealingStatus | null;
+    etcd_versions: Record<string, string>;
   };
   type History = {
     step_s: number;
@@ -388,6 +403,11 @@ declare namespace Api {
   };
   type LdapTestResult = {
     steps: Array<LdapStep>;
+  };
+  type LevelStatus = {
+    level: number;
+    supported: number;
+    outdated: Array<OutdatedNode>;
   };
   type LifecyclePreview = {
     at: string;
@@ -577,6 +597,15 @@ declare namespace Api {
     out: string;
     share: number;
   };
+  type NodeView = {
+    address: string;
+    state: string;
+    node_id: string;
+    zone: string;
+    version: string;
+    clock_ahead_ms: number;
+    problem: string;
+  };
   type Nodes = {
     nodes: Array<Node>;
     next_loss: "data" | "nothing" | "pause" | "writes";
@@ -598,6 +627,12 @@ declare namespace Api {
     is_paused: boolean;
     parts: Array<OtherJob>;
     is_blocked: boolean;
+  };
+  type OutdatedNode = {
+    node_id: string;
+    address: string;
+    level: number;
+    is_removed: boolean;
   };
   type Outlook = {
     scheme: string;
@@ -653,6 +688,12 @@ declare namespace Api {
   type PolicyWarnings = {
     policy_warnings: Array<PolicyWarning>;
   };
+  type Problem = {
+    name: string;
+    text: string;
+    nodes: Array<string>;
+    is_blocking: boolean;
+  };
   type PublicGrant = {
     audience: "anonymous" | "authenticated";
     statement: number | null;
@@ -662,6 +703,17 @@ declare namespace Api {
   };
   type RateLimits = {
     limits: Array<SubjectLimit>;
+  };
+  type Redundancy = {
+    catalogue: number;
+    data: number;
+    is_writable: boolean;
+    is_missing_some: boolean;
+    etcd_missing: Array<string>;
+    control_error: string;
+    rebuilding: Array<string>;
+    data_nodes: number;
+    is_healing: boolean;
   };
   type ReplicaDifference = {
     key: string;

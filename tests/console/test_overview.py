@@ -49,15 +49,20 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     }
     activity = {"jobs": [job], "other_jobs": [], "silent": []}
     page.route("**/api/v1/activity", lambda route: route.fulfill(json=activity))
+    report = {"health": "healing", "problems": []}
+    page.route("**/api/v1/health", lambda route: route.fulfill(json=report))
     for place, landmark in (("cluster", "find-key"), ("overview", "overview.connection")):
         go(place).get_by_role("heading", name=text(landmark)).wait_for()
         page.get_by_text(text("job.progress", percent=40, size="3 GiB")).wait_for()
         assert page.get_by_role("progressbar", name="Drive rebuild").get_attribute("value") == "40"
     page.locator(".figure", has_text="Healing").wait_for()
     job |= {"name": "move", "parts": [{"is_paused": True}]}
+    problem = {"name": "unknown", "text": "the drives could not be checked", "nodes": []}
+    report |= {"health": "unknown", "problems": [problem]}
     page.get_by_role("button", name="Refresh").click()
     page.get_by_role("listitem").filter(has_text="Rebalance").get_by_text("Paused").wait_for()
-    assert page.locator(".figure", has_text="Healing").count() == 0
+    page.locator(".figure", has_text="Unknown").wait_for()
+    page.get_by_role("link", name=problem["text"]).wait_for()
 
 
 def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):

@@ -67,6 +67,7 @@ CASES = [
     ("", 4, {"up": "1 1 1 0 1"}),
     ("NoTargets", 12, {"up": "1 stale"}),
     ("NodeNotReady", 11, {"objstore_ready": "0x20"}),
+    ("HealthUnknown", 11, {'objstore_health|state="unknown"': "1x20"}),
     ("PeerUnreachable", 6, {"objstore_peers_disconnected": "1x9"}),
     ("ControlStoreUnreachable", 6, {"objstore_control_store_up": "0x9"}),
     ("MixedVersions", 1441, VERSIONS),

@@ -77,6 +77,7 @@ NODE_JOBS = {
     "drive-capacity",
     "space-meter",
     "metrics-history",
+    "health",
     "share-counters",
     "lifecycle",
     "transition",

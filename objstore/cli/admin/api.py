@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from objstore.cli.errors import RequestError
+from objstore.cli.output import echo
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -30,6 +31,18 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 async def get(client: AdminClient, kind: type[T], path: str, /, **query: str) -> T:
     return decode(kind, await client.api("GET", path, query=query))
+
+
+async def optional(
+    client: AdminClient, kind: type[T], path: str, consequence: str, timeout_s: float = 30.0
+) -> T | None:
+    """Get a part of the output that may be missing. If it is, print the `consequence`, unless the server is too old for it."""
+    try:
+        return decode(kind, await client.api("GET", path, timeout_s=timeout_s))
+    except (RequestError, TimeoutError) as error:
+        if getattr(error, "code", "") != "NoSuchPath":
+            echo(f"{consequence}: {error}", err=True)
+        return None
 
 
 async def post(client: AdminClient, kind: type[T], path: str, /, **body: object) -> T:

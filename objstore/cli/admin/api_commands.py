@@ -1,34 +1,22 @@
-"""Commands built on the admin API: `locate` (object placement), `status`, `search` and `share` (share links)."""
+"""Commands built on the admin API: `locate` (object placement), `search` and `share` (share links)."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Mapping
-from itertools import chain
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
 import click
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.admin.drives import drive_lines
-from objstore.cli.errors import RequestError
-from objstore.cli.healing import work_text
 from objstore.cli.options import command_group, duration, hidden_alias
-from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
+from objstore.cli.output import echo_response, scheme_text
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 
-__all__ = ["explain", "locate", "search", "share", "status"]
+__all__ = ["explain", "locate", "search", "share"]
 
-_SPACE_S: Final = 5.0
-_UNKNOWN: Final = {
-    "cluster": "Drives are shown by ID",
-    "policy-warnings": "Stored policies were not checked",
-    "tolerance": "The fault tolerance is unknown",
-    "capacity": "The size of the data is unknown",
-}
 _top: Final = click.Group()
 """Holds the top-level commands, which `cli/main.py` imports by name."""
 
@@ -50,7 +38,7 @@ async def locate(
     if version_id is not None:
         parameters["version_id"] = version_id
     found = await api.get(client, api.Explanation, "explain", **parameters)
-    cluster = await _optional(client, api.Cluster, "cluster")
+    cluster = await api.optional(client, api.Cluster, "cluster", "Drives are shown by ID")
     places = {drive.slot: drive.directory for drive in cluster.drives} if cluster else {}
     echo_response(found, _placement_lines(found, places), is_json=is_json)
 
@@ -73,75 +61,6 @@ def _placement_lines(found: api.Explanation, places: Mapping[str, str]) -> Itera
             yield f"  {shard.number:>2}  {shard.state:<8} {places.get(slot, slot)}"
     if found.blocks_count > len(found.blocks):
         yield f"... and {counted(found.blocks_count - len(found.blocks), 'more block')}"
-
-
-@admin_command(
-    _top,
-    "status",
-    "Show drive health, logical and physical bytes, problems, background jobs and policy warnings.\n\n"
-    "Exit code: 0 no problems; 1 problems are listed.",
-    "status",
-    reads=True,
-)
-async def status(client: api.Client, *, is_json: bool) -> int:
-    # In this order, the problems include the losses of every rebuild that is shown as finished.
-    activity = await api.get(client, api.Activity, "activity")
-    cluster = await api.get(client, api.Cluster, "cluster")
-    policies = await _optional(client, api.PolicyWarnings, "policy-warnings")
-    tolerance = await _optional(client, api.FaultTolerance, "tolerance")
-    space = await _space(client)
-    lines = chain(
-        _status_lines(cluster, activity, is_stopped=client.has_store_open),
-        [space_line(**space)] if space else (),
-        *(one.lines() for one in (policies.policy_warnings if policies else ())),
-        tolerance.lines() if tolerance else (),
-    )
-    document = api.raw(cluster) | api.raw(activity) | space
-    document |= api.raw(policies) if policies else {"policy_warnings": []}
-    document["fault_tolerance"] = tolerance
-    echo_response(document, map(with_store, lines), is_json=is_json)
-    if client.has_store_open:
-        echo("No server is running. This is the state of the stopped store.", err=True)
-    return int(bool(cluster.problems))
-
-
-async def _optional(client: api.Client, kind: type[api.T], path: str) -> api.T | None:
-    """Get a part of the output that may be missing."""
-    try:
-        return await api.get(client, kind, path)
-    except RequestError as error:
-        if error.code != "NoSuchPath":  # an older server
-            echo(f"{_UNKNOWN[path]}: {error}", err=True)
-        return None
-
-
-async def _space(client: api.Client) -> dict[str, Any]:
-    """Get the logical and physical bytes. An unavailable catalog must not hold up the status."""
-    try:
-        async with asyncio.timeout(_SPACE_S):
-            found = await _optional(client, api.Capacity, "capacity")
-    except TimeoutError:
-        echo(f"{_UNKNOWN['capacity']}: the catalog did not respond in time", err=True)
-        return {}
-    names = ("logical_bytes", "physical_bytes", "is_physical_partial")
-    return {name: getattr(found, name) for name in names if found and name in api.raw(found)}
-
-
-def _status_lines(
-    cluster: api.Cluster, activity: api.Activity, *, is_stopped: bool = False
-) -> Iterator[str]:
-    online = sum(drive.is_up for drive in cluster.drives)
-    drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
-    yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
-    yield from drive_lines(cluster)
-    for name, problem in cluster.problems.items():
-        yield f"{name}: {problem}"
-    for job in (*activity.jobs, *activity.other_jobs):
-        if job.is_running:
-            left = work_text(job)
-            yield f"Job {job.name} {'waits for the server' if is_stopped else 'is running'}{left}"
-        if job.error:
-            yield f"Job {job.name} failed and is being retried: {job.error}"
 
 
 @admin_command(

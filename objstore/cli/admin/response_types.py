@@ -40,6 +40,7 @@ from objstore.console.object_search import Found
 from objstore.iceberg.admin import WarehouseRemoved, Warehouses, WarehouseStatus
 from objstore.iceberg.rollback import TableRollback
 from objstore.membership.fault_tolerance import TolerancePlan
+from objstore.membership.health_report import HealthReport
 from objstore.model.fault_tolerance import FaultTolerance
 from objstore.service.pitr.records import Phase
 from objstore.service.policy_warnings import PolicyWarnings

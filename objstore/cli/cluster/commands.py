@@ -43,16 +43,21 @@ Examples:
 """
 _HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
 
-The command queries one node on its peer port. It takes the address from the options, the environment or the settings file.
+The command gets the health report from one node. On the peer port, whose address it takes from the options, the environment or
+the settings file, it needs the cluster secret, and also works while the node is starting. With --url or --profile, it needs
+only keys with the permission objstore:GetCluster.
+
 Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
 policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. The last line says
 whether the cluster survives the loss of any one node, or of any two.
 
-Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not; 2 the node cannot be reached.
+Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, or a check could not be
+made; 2 the node cannot be reached.
 
 \b
 Examples:
   objstore-node cluster status --config /etc/objstore.toml
+  objstore-node cluster status --url http://10.0.0.1:9000 --strict
   objstore-node cluster status --peer-address 10.0.0.1:9002 \\
       --cluster-secret-file cluster.key --json
 """
@@ -284,16 +289,20 @@ def secret(*, is_json: bool) -> None:
     is_flag=True,
     help="Also exit with 1 for unrecoverable objects, offline drives and other problems, as `status` does.",
 )
+@click.option(
+    "--url", metavar="URL", help="S3 endpoint of any node, to use instead of its peer port."
+)
+@click.option("--profile", metavar="NAME", help="Use the keys of this AWS profile on the S3 port.")
 @_on_node("objstore-node cluster status cannot reach a node:")
-def status(target: _Node, *, is_json: bool, strict: bool) -> int:
-    from objstore.cli.cluster.status import ask_for_status  # noqa: PLC0415
+def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: str | None) -> int:
+    from objstore.cli.cluster.status import ask_for_status, print_status, status_on_s3_port  # noqa: PLC0415
 
-    found = ask_for_status(*target)
-    if is_json:
-        echo_json(found.json())
-    for line in [] if is_json else found.lines():
-        echo(with_store(line))
-    return 0 if found.is_healthy() and not (strict and found.has_problems()) else 1
+    if any(endpoint.values()):
+        invoke = click.get_current_context().invoke
+        return int(
+            invoke(status_on_s3_port, config=target[2], is_json=is_json, strict=strict, **endpoint)
+        )
+    return print_status(ask_for_status(*target), is_json=is_json, is_strict=strict)
 
 
 @cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")

@@ -67,7 +67,8 @@ def dial_node(
     if not cluster.peer_address or cluster.cluster_secret_file is None:
         raise StartupError(
             "no node is configured: both peer_address and cluster_secret_file are required",
-            next_step="pass the server's settings file with --config, or use --peer-address and --cluster-secret-file",
+            next_step="pass the server's settings file with --config, or use --peer-address and --cluster-secret-file. "
+            "`cluster status` also works with --url",
         )
     try:
         return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))

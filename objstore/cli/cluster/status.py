@@ -6,33 +6,42 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final
 
+import click
 import msgspec
 
+from objstore.cli.admin import api
+from objstore.cli.admin.command import admin_command
+from objstore.cli.admin.status import read_details
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.healing import progress_text
-from objstore.cli.output import space_line
+from objstore.cli.output import echo, echo_json, space_line, with_store
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.drives.space_meter import SPACE, Space
 from objstore.jobs.heal_progress import HEALING, HealingStatus
-from objstore.membership.diagnosis import PROBLEMS, Problem
+from objstore.membership.diagnosis import PROBLEMS, Problem, attempt
 from objstore.membership.etcd_node import ETCD_VERSIONS
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE
-from objstore.membership.redundancy import SAFETY, Redundancy, line_of
+from objstore.membership.health_report import HEALTH, HealthChecks, HealthReport
+from objstore.membership.redundancy import SAFETY, line_of
 from objstore.model.errors import ObjstoreError
-from objstore.model.fault_tolerance import FaultTolerance
-from objstore.model.plural import counted
 from objstore.rpc.client import Client
-from objstore.rpc.method import Method
+from objstore.rpc.router import is_unknown_method
 from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
-__all__ = ["ClusterStatus", "ask_for_status", "lines_of", "query_status"]
+__all__ = [
+    "ClusterStatus",
+    "ask_for_status",
+    "lines_of",
+    "print_status",
+    "query_health",
+    "status_on_s3_port",
+]
 
-T = TypeVar("T")
 
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE", "ETCD")
 _NO_VERDICT: Final = (
@@ -40,54 +49,30 @@ _NO_VERDICT: Final = (
 )
 
 
-class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The output of `cluster status --json`. Some fields are empty if the queried node is starting or runs an older version."""
+class ClusterStatus(HealthReport, frozen=True, kw_only=True):
+    """The output of `cluster status --json`: the health report, and two details that do not affect its verdict."""
 
-    nodes: Sequence[NodeView]
-    safety: Redundancy | None = None
     policy_warnings: Sequence[PolicyWarning] = ()
-    feature_level: LevelStatus | None = None
-    problems: Sequence[Problem] = ()
-    fault_tolerance: FaultTolerance | None = None
-    healing: HealingStatus | None = None
     space: Space | None = None
-    etcd_versions: Mapping[str, str] = {}
-    """By node address."""
 
-    @property
-    def loss(self) -> str:
-        """A message that says how many objects are unrecoverable, or an empty string if there are none."""
-        if self.healing is None:
-            return next((problem.text for problem in self.problems if problem.name == "scrub"), "")
-        count = self.healing.unrecoverable
-        text = f"{counted(count, 'damaged object')} cannot be repaired; `objstore-node scrub list` shows which"
-        return text if count else ""
-
-    def is_healthy(self) -> bool:
-        """Return whether all nodes respond and are ready."""
-        is_blocked = any(problem.is_blocking for problem in self.problems)
-        return not is_blocked and all(view.state in {"self", "alive"} for view in self.nodes)
-
-    def has_problems(self) -> bool:
-        is_losing = (
-            self.fault_tolerance is not None and self.fault_tolerance.no_data_loss.drives.count < 0
+    @classmethod
+    def of(cls, report: HealthReport, **details: Any) -> ClusterStatus:
+        return cls(
+            **{name: getattr(report, name) for name in HealthReport.__struct_fields__}, **details
         )
-        return bool(self.problems or self.loss or is_losing)
 
     def json(self) -> str:
         return msgspec.json.format(msgspec.json.encode(self), indent=2).decode()
 
     def lines(self) -> Iterator[str]:
-        yield from lines_of(self.nodes, self.etcd_versions)
+        if self.nodes:
+            yield from lines_of(self.nodes, self.etcd_versions)
         yield from level_lines(self.feature_level, self.nodes)
         if len(versions := {view.version for view in self.nodes if view.version}) > 1:
             yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
-        # Each node caches its own count of unrecoverable objects, so `loss` replaces those notices.
-        for problem in (problem for problem in self.problems if problem.name != "scrub"):
+        for problem in self.problems:
             where = f" {', '.join(problem.nodes)}" if problem.nodes else ""
             yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
-        if self.loss:
-            yield f"WARNING: {self.loss}"
         for warning in self.policy_warnings:
             yield from warning.lines()
         if self.space is not None:
@@ -96,9 +81,11 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
             if progress is not None:
                 yield f"{job}: {progress_text(progress)}"
+        yield f"Health: {self.health}"
         if self.fault_tolerance is not None:
             yield from self.fault_tolerance.lines()
-        yield self._verdict()
+        if self.nodes or self.safety:  # Only a cluster has these.
+            yield self._verdict()
 
     def _verdict(self) -> str:
         safety, report = self.safety, self.fault_tolerance
@@ -116,48 +103,55 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:
     """Fetch the cluster's status from the configured node. Raises `StartupError`."""
-    return dial_node(given, environ, config, partial(query_status, with_space=True))
+    return dial_node(given, environ, config, _query_status)
 
 
-async def query_status(node: Client, *, with_space: bool = False) -> ClusterStatus:
-    async with asyncio.TaskGroup() as group:
-        safety = _start(group, node, SAFETY)
-        warnings = _start(group, node, POLICY_WARNINGS)
-        level = _start(group, node, FEATURE_LEVEL)
-        problems = _start(group, node, PROBLEMS)
-        tolerance = _start(group, node, FAULT_TOLERANCE)
-        versions = _start(group, node, ETCD_VERSIONS)
-        space = None
-        if with_space:
-            space = await _call(node, SPACE)
-    # Called last, so that it counts the losses of every rebuild that `safety` shows as finished.
-    healing = await _call(node, HEALING)
-    return ClusterStatus(
-        nodes=await VIEWS.call(node, None),
-        safety=safety.result(),
-        policy_warnings=warnings.result() or (),
-        feature_level=level.result(),
-        problems=problems.result() or (),
-        fault_tolerance=tolerance.result(),
-        healing=healing,
-        space=space,
-        etcd_versions=versions.result() or {},
+@admin_command(click.Group(), "status", "", reads=True)
+async def status_on_s3_port(client: api.Client, *, is_json: bool, strict: bool) -> int:
+    report = await api.get(client, HealthReport, "health")
+    policies, size = await read_details(client)
+    warnings, space = policies.policy_warnings if policies else (), Space(**size) if size else None
+    found = ClusterStatus.of(report, policy_warnings=warnings, space=space)
+    return print_status(found, is_json=is_json, is_strict=strict)
+
+
+async def _query_status(node: Client) -> ClusterStatus:
+    failed: list[Problem] = []
+    report, warnings, space = await asyncio.gather(
+        query_health(node),
+        attempt("The stored policies", partial(POLICY_WARNINGS.call, node, None), failed),
+        attempt("The size of the data", partial(SPACE.call, node, None), failed),
     )
+    for problem in failed if report.safety else ():
+        echo(problem.text, err=True)
+    return ClusterStatus.of(report, policy_warnings=warnings or (), space=space)
 
 
-def _start(
-    group: asyncio.TaskGroup, node: Client, method: Method[None, T]
-) -> asyncio.Task[T | None]:
-    call = _call(node, method)
-    return group.create_task(call)
-
-
-async def _call(node: Client, method: Method[None, T]) -> T | None:
-    """Call an RPC and return its result, or None if the node does not support the RPC or the call fails."""
+async def query_health(node: Client) -> HealthReport:
+    """Get the report from a node. If it is still starting or runs an older release, build it from what the node offers."""
     try:
-        return await method.call(node, None)
-    except ObjstoreError:
-        return None
+        return await HEALTH.call(node, None)
+    except ObjstoreError as error:
+        if not is_unknown_method(error):
+            raise
+    return await HealthChecks(
+        problems={"the problems of the nodes": partial(PROBLEMS.call, node, None)},
+        fault_tolerance=partial(FAULT_TOLERANCE.call, node, None),
+        healing=partial(HEALING.call, node, None),
+        nodes=partial(VIEWS.call, node, None),
+        safety=partial(SAFETY.call, node, None),
+        feature_level=partial(FEATURE_LEVEL.call, node, None),
+        etcd_versions=partial(ETCD_VERSIONS.call, node, None),
+    ).report()
+
+
+def print_status(status: ClusterStatus, *, is_json: bool, is_strict: bool) -> int:
+    """Print the status, and return the exit code."""
+    if is_json:
+        echo_json(status.json())
+    for line in [] if is_json else status.lines():
+        echo(with_store(line))
+    return 0 if (status.is_healthy() if is_strict else status.is_ready()) else 1
 
 
 def lines_of(views: Sequence[NodeView], etcd_versions: Mapping[str, str]) -> Iterator[str]:

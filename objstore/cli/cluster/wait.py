@@ -15,11 +15,12 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.cluster.status import ClusterStatus, query_status
+from objstore.cli.cluster.status import query_health
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.jobs.rebalance_progress import loss_advice
 from objstore.membership.changes import CHANGE, ChangeRequest
-from objstore.membership.diagnosis import DRIVE_HEALING
+from objstore.membership.diagnosis import DRIVE_HEALING, UNKNOWN
+from objstore.membership.health_report import HealthReport
 from objstore.membership.redundancy import Redundancy, line_of
 from objstore.rpc.client import Client
 
@@ -74,30 +75,30 @@ def wait_until_settled(
 
 
 async def _unsettled(node: Client) -> str:
-    status = await query_status(node)
-    if offline := [view.address for view in status.nodes if view.state not in {"self", "alive"}]:
-        return f"no response from {', '.join(offline)}"
+    status = await query_health(node)
+    if offline := status.problem("nodes"):
+        return offline.text
     if blocking := next((problem for problem in status.problems if problem.is_blocking), None):
         return f"{', '.join(blocking.nodes)} is not ready: {blocking.text}"
-    if status.safety is None:
-        return "the node is still starting"
+    unknown = status.problem(UNKNOWN)
+    if unknown or status.safety is None:
+        return unknown.text if unknown else "the node is still starting"
     plan = await CHANGE.call(node, ChangeRequest(is_trial=True))
     if not plan.is_in_place:
         move = plan.move
         if move and move.ring_version == plan.ring_version and move.has_only_lost:
-            if status.loss or move.superseded:
+            if status.problem("scrub") or move.superseded:
                 return DataLoss(loss_advice(move))
             return "the rebalance retries the objects that were unrecoverable"
-        blocked = (problem.text for problem in status.problems if problem.name in _OBSTACLES)
-        return next(
-            blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"
-        )
+        if obstacle := status.problem(*_OBSTACLES):
+            return obstacle.text
+        return "the rebalance is running; `objstore-node cluster plan` shows its progress"
     return _degraded(status, status.safety) or _outcome(status)
 
 
-def _degraded(status: ClusterStatus, safety: Redundancy) -> str:
+def _degraded(status: HealthReport, safety: Redundancy) -> str:
     """Return what a balanced cluster still lacks, or an empty string."""
-    if drive := next((one for one in status.problems if one.name == DRIVE_HEALING), None):
+    if drive := status.problem(DRIVE_HEALING):
         return f"{drive.nodes[0]}: {drive.text}"
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
@@ -108,9 +109,9 @@ def _degraded(status: ClusterStatus, safety: Redundancy) -> str:
     return ""
 
 
-def _outcome(status: ClusterStatus) -> str:
+def _outcome(status: HealthReport) -> str:
     """Return the result for a cluster that leaves nothing to wait for."""
-    if status.loss:
-        return DataLoss(status.loss)
+    if loss := status.problem("scrub"):
+        return DataLoss(loss.text)
     is_repaired = status.fault_tolerance is not None and not status.fault_tolerance.is_lower_bound
     return "" if is_repaired else RepairsPossible()

@@ -41,6 +41,9 @@ export const search = (query, signal) =>
   );
 
 /** @param {AbortSignal} [signal] */
+export const readHealth = (signal) => /** @type {Promise<Api.HealthReport>} */ (ask("GET", "api/v1/health", undefined, signal));
+
+/** @param {AbortSignal} [signal] */
 export const readCluster = (signal) => /** @type {Promise<Api.Cluster>} */ (ask("GET", "api/v1/cluster", undefined, signal));
 
 /** @param {AbortSignal} [signal] */

@@ -21,7 +21,7 @@ from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.feature_level import register_feature_level
+from objstore.cluster.feature_level import FeatureGate, register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
@@ -45,6 +45,7 @@ from objstore.membership.control_store import ClusterControl
 from objstore.membership.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
 from objstore.membership.etcd_members import EtcdMembersJob
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
+from objstore.membership.health_report import HealthChecks
 from objstore.membership.local_drives import (
     DriveOwner,
     open_local_drives,
@@ -171,9 +172,11 @@ class ClusterBackend(Backend):
         self.drive_mark_out = DriveMarkOutJob(
             self.inventory, self.drives, self.clock, self.is_catalog_balanced
         )
-        self.diagnosis.cluster_checks.append(self.changes.problems)
-        self.diagnosis.cluster_checks.append(partial(emptied_partitions, self.control))
-        self.diagnosis.cluster_checks.append(partial(drive_problems, self.inventory))
+        self.diagnosis.store_checks |= {
+            "the rebalance": self.changes.problems,
+            "earlier recoveries": partial(emptied_partitions, self.control),
+            "the drives": partial(drive_problems, self.inventory),
+        }
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)
@@ -201,12 +204,23 @@ class ClusterBackend(Backend):
         self.redundancy = RedundancyHandler(self.tolerance, self.etcd.missing)
         self.redundancy.register(self.peers.router)
 
+    def tolerance_handler(self) -> ToleranceHandler:
+        return self.tolerance
+
+    def health_checks(self, _readiness: Readiness) -> HealthChecks:
+        return HealthChecks(
+            problems={"the problems of the nodes": self.diagnosis.problems},
+            fault_tolerance=self.tolerance.report,
+            nodes=lambda: asyncio.sleep(0, self.peers.views()),
+            safety=self.redundancy.redundancy,
+            feature_level=FeatureGate(self.control).status,
+            etcd_versions=self.etcd.node.versions,
+        )
+
     def admin_operations(self) -> Iterable[Operation]:
         from objstore.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
-        from objstore.admin.tolerance import tolerance_operations  # noqa: PLC0415 - likewise
 
-        nodes = NodesView(self.peers.views, self.changes, self.redundancy.next_loss)
-        return [*nodes.operations(), *tolerance_operations(self.tolerance)]
+        return NodesView(self.peers.views, self.changes, self.redundancy.next_loss).operations()
 
 
 async def open_cluster(process: Process, settings: Settings) -> Backend:

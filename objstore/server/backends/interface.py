@@ -17,8 +17,11 @@ from objstore.drives.inventory import DriveInventory
 from objstore.drives.space_meter import SpaceMeter
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
+from objstore.jobs.rebalance_progress import lack_of_space
+from objstore.membership.diagnosis import Diagnosis, Problem
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.observability.health import Readiness
 from objstore.replication.protection import protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
@@ -29,6 +32,8 @@ if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
     from objstore.drives.mark_out import DriveMarkOutJob
+    from objstore.membership.fault_tolerance import ToleranceHandler
+    from objstore.membership.health_report import HealthChecks
     from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
@@ -61,6 +66,21 @@ class Backend(Stores, ABC):
     @abstractmethod
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         """Give worker processes access to the control store and the catalog."""
+
+    @abstractmethod
+    def tolerance_handler(self) -> ToleranceHandler: ...
+
+    def health_checks(self, readiness: Readiness) -> HealthChecks:
+        from objstore.membership.health_report import HealthChecks  # noqa: PLC0415 - loaded after the start
+
+        async def rebalance() -> list[Problem]:
+            text = await lack_of_space(self.control, self.rings.version)
+            return [Problem(name="rebalance", text=text)] if text else []
+
+        return HealthChecks(
+            problems={"the server": Diagnosis(readiness).problems, "the rebalance": rebalance},
+            fault_tolerance=self.tolerance_handler().report,
+        )
 
     @cached_property
     def job_catalog(self) -> NodeCatalog:

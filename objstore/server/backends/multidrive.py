@@ -35,7 +35,7 @@ from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import (
     add_health_checks,
     load_root_keys,
-    standalone_operations,
+    standalone_tolerance,
     startup_notices,
     store_initial_tolerances,
 )
@@ -43,7 +43,7 @@ from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
 
 if TYPE_CHECKING:
-    from objstore.admin.operation import Operation
+    from objstore.membership.fault_tolerance import ToleranceHandler
 
 __all__ = ["open_multidrive"]
 
@@ -77,10 +77,10 @@ class MultidriveBackend(Backend):
         register_replica_writer(router, self.host)
         register_drive_failures(router, self.directories)
 
-    def admin_operations(self) -> Iterable[Operation]:
-        from objstore.membership.voter_survey import survey_drives  # noqa: PLC0415 - loaded with the admin API
+    def tolerance_handler(self) -> ToleranceHandler:
+        from objstore.membership.voter_survey import survey_drives  # noqa: PLC0415 - loaded after the start
 
-        return standalone_operations(
+        return standalone_tolerance(
             self,
             lambda: survey_drives(self.control, self.catalog, self.host, self.control_copies()),
             lambda: self.replicas.place([site.drive_id for site in self.directories.listed]),

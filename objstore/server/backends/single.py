@@ -31,7 +31,7 @@ from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import (
     add_health_checks,
     load_root_keys,
-    standalone_operations,
+    standalone_tolerance,
     startup_notices,
     store_initial_tolerances,
 )
@@ -40,7 +40,7 @@ from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.sqlite.ballast import BALLAST_BYTES
 
 if TYPE_CHECKING:
-    from objstore.admin.operation import Operation
+    from objstore.membership.fault_tolerance import ToleranceHandler
     from objstore.rpc.shared_page import SharedPage
 
 __all__ = ["open_single"]
@@ -64,11 +64,11 @@ class SingleBackend(Backend):
         register_control_store(router, page, self.control)
         register_writer(router, self.store.writer.submit)
 
-    def admin_operations(self) -> Iterable[Operation]:
-        from objstore.membership.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded with the admin API
+    def tolerance_handler(self) -> ToleranceHandler:
+        from objstore.membership.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded after the start
 
         survey = partial(survey_one_drive, self.catalog, lambda: self.monitor.is_online)
-        return standalone_operations(self, survey)
+        return standalone_tolerance(self, survey)
 
     def availability(self) -> Availability:
         directories, is_up = self.directories, int(self.monitor.is_online)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -30,14 +30,13 @@ from objstore.server.request_path import Mode, Process
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
-    from objstore.admin.operation import Operation
-    from objstore.membership.fault_tolerance import Survey
+    from objstore.membership.fault_tolerance import Survey, ToleranceHandler
 
 __all__ = [
     "add_health_checks",
     "load_root_keys",
     "open_directories",
-    "standalone_operations",
+    "standalone_tolerance",
     "startup_notices",
     "store_initial_tolerances",
 ]
@@ -124,15 +123,14 @@ def add_health_checks(
     readiness.add_notice("directories", notice)
 
 
-def standalone_operations(
+def standalone_tolerance(
     backend: Backend,
     survey: Callable[[], Awaitable[Survey]],
     place_catalog: Callable[[], Awaitable[None]] | None = None,
-) -> Iterable[Operation]:
-    from objstore.admin.tolerance import tolerance_operations  # noqa: PLC0415 - loaded with the admin API
-    from objstore.membership.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - likewise
+) -> ToleranceHandler:
+    from objstore.membership.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - loaded after the start
 
-    handler = ToleranceHandler(
+    return ToleranceHandler(
         control=backend.control,
         drives=backend.drives,
         survey=survey,
@@ -140,7 +138,6 @@ def standalone_operations(
         domain=backend.failure_domain,
         is_reduced=backend.settings.s3.is_reduced,
     )
-    return tolerance_operations(handler)
 
 
 async def startup_notices(

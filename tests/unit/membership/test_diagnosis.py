@@ -81,6 +81,7 @@ def test_a_shared_problem_is_listed_once_after_those_that_block():
     assert [(p.text, p.nodes, p.is_blocking) for p in found] == [
         ("no quorum", ("b",), True),
         ("etcd is full", ("a", "b"), False),
+        ("1 of 3 nodes do not answer", ("a", "b"), False),
     ]
 
 

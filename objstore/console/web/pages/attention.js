@@ -1,8 +1,9 @@
 // The overview's list of conditions that need attention, computed from admin API responses.
 
 import { formatBytes, quoted } from "../format.js";
+import { problemText } from "../parts/health.js";
 import { href } from "../router.js";
-import { said, t, textOr } from "../texts.js";
+import { t, textOr } from "../texts.js";
 import { offlineNodes } from "./drive.js";
 
 /** @typedef {{kind: "bad" | "warn", text: string, href: string}} Alert */
@@ -20,10 +21,17 @@ function some(names) {
 }
 
 /**
- * @param {Api.Cluster} cluster
- * @param {boolean} hasScrubAlerts the scrub's own alert replaces its entry in `problems`
+ * @param {Api.Problem[]} problems
+ * @param {Record<string, unknown>} detailed truthy for the names of the problems that have alerts of their own
  */
-export function* driveAlerts({ drives, problems }, hasScrubAlerts) {
+export function* problemAlerts(problems, detailed) {
+  for (const problem of problems.filter(({ name }) => !detailed[name])) {
+    yield alert("bad", problemText(problem), href(problem.name === "master-keys" ? problem.name : "cluster"));
+  }
+}
+
+/** @param {Api.Cluster} cluster */
+export function* driveAlerts({ drives }) {
   const link = href("cluster");
   const offline = drives.filter((drive) => !drive.is_up);
   const online = drives.filter((drive) => drive.is_up && drive.size_bytes);
@@ -31,9 +39,6 @@ export function* driveAlerts({ drives, problems }, hasScrubAlerts) {
   const failing = online.filter((drive) => drive.errors);
   const about = (/** @type {typeof drives} */ found) => ({ count: found.length, names: some(found.map((one) => one.directory)) });
   if (offline.length) yield alert("bad", t("attention.offline", about(offline)), link);
-  for (const [name, problem] of Object.entries(problems)) {
-    if (name !== "scrub" || !hasScrubAlerts) yield alert("bad", said(problem), name === "master-keys" ? href(name) : link);
-  }
   if (full.length) yield alert("warn", t("attention.full", about(full)), link);
   if (failing.length) yield alert("warn", t("attention.errors", about(failing)), link);
   if (drives.length === 1) yield alert("warn", t("drives.one"), link);

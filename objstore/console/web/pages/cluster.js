@@ -1,11 +1,11 @@
 // What the store stands on: its drives, or the nodes of a cluster with theirs; and where one object lies.
 
-import { explainObject, readActivity, readCluster } from "../admin.js";
+import { explainObject, readActivity, readCluster, readHealth } from "../admin.js";
 import { formatBytes } from "../format.js";
 import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
-import { Health } from "../parts/health.js";
+import { Health, healthOf } from "../parts/health.js";
 import { Heading, showLoaded } from "../parts/page.js";
 import { h, useEffect, useState } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
@@ -24,7 +24,10 @@ const JOBS_REFRESH_MS = 3000;
 export function Page({ place: { query } }) {
   const loaded = useLoaded((signal) => readCluster(signal), []);
   const [places, setPlaces] = useState(/** @type {Api.Explanation | undefined} */ (undefined));
+  const health = useLoaded(readHealth, []);
   useRepeated(loaded.reload, LOOK_MS);
+  useRepeated(health.reload, LOOK_MS);
+  const shared = { places, report: health.error ? undefined : health.data };
   const title = t(isCluster() ? "nav.nodes" : "nav.cluster");
   return h(
     "div",
@@ -33,8 +36,8 @@ export function Page({ place: { query } }) {
     may("objstore:GetActivity") && h(HealingJobs, null),
     showLoaded(loaded, (cluster) => [
       isCluster()
-        ? h(Nodes, { ...cluster, places }, h(Drives, { ...cluster, places }))
-        : h(Drives, { ...cluster, places }),
+        ? h(Nodes, { ...cluster, ...shared }, h(Drives, { ...cluster, ...shared }))
+        : h(Drives, { ...cluster, ...shared }),
       h(Tolerance, null),
       h(Finder, { setPlaces, places, bucket: query.bucket, keyName: query.key }),
     ]),
@@ -48,8 +51,8 @@ function HealingJobs() {
   return h(Healing, { jobs: (loaded.data?.jobs ?? []).filter(({ name }) => name !== "move" || !isCluster()) });
 }
 
-/** @param {Api.Cluster & {places?: Api.Explanation}} props */
-function Drives({ scheme, drives, ring, problems, places }) {
+/** @param {Api.Cluster & {places?: Api.Explanation, report?: Api.HealthReport}} props */
+function Drives({ scheme, drives, ring, report, places }) {
   const away = drives.filter(({ is_up: isUp }) => !isUp).length;
   const isAlone = drives.length === 1;
   const title = away
@@ -58,7 +61,7 @@ function Drives({ scheme, drives, ring, problems, places }) {
       ? t("drives.one")
       : t("drives.all", { count: drives.length });
   return [
-    h(Health, { kind: away ? "bad" : isAlone ? "warn" : "good", title, problems }, !isAlone && h("p", null, schemeWords(scheme))),
+    h(Health, { ...healthOf(report, isAlone), title }, !isAlone && h("p", null, schemeWords(scheme))),
     h(
       "ul",
       { class: "drives" },

@@ -4,7 +4,7 @@ import { changeNodes, readNodes } from "../admin.js";
 import { formatBytes, formatDuration } from "../format.js";
 import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
-import { Health } from "../parts/health.js";
+import { Health, healthOf } from "../parts/health.js";
 import { Name } from "../parts/name.js";
 import { showLoaded } from "../parts/page.js";
 import { Progress } from "../parts/progress.js";
@@ -22,14 +22,17 @@ const LOOK_AT_MOVE_MS = 2000;
 const USUAL_PACE = 50;
 const PACES = [5, 10, 25, USUAL_PACE, 75, 100];
 
-/** @param {Api.Cluster & {places?: Api.Explanation, children?: import("../preact.js").ComponentChildren}} props */
-export function Nodes({ scheme, drives, ring, problems, places, children }) {
+/**
+ * @param {Api.Cluster & {places?: Api.Explanation, report?: Api.HealthReport,
+ *   children?: import("../preact.js").ComponentChildren}} props
+ */
+export function Nodes({ scheme, drives, ring, report, places, children }) {
   const loaded = useLoaded((signal) => readNodes(signal), []);
   const { data, reload } = loaded;
   usePolling(loaded, data && !data.is_in_place ? LOOK_AT_MOVE_MS : LOOK_MS);
   const own = data?.nodes.find(({ state }) => state === "self")?.address;
   const shown = showLoaded(loaded, (cluster) => [
-    h(Standing, { ...cluster, scheme, problems }),
+    h(Standing, { ...cluster, scheme, report }),
     !cluster.is_in_place && h(Move, { ...cluster, changed: reload }),
     h(
       "ul",
@@ -63,15 +66,13 @@ const withoutNode = (drive, node) => ({
   cause: isOnline(node) ? drive.cause : "",
 });
 
-/** @param {Api.Nodes & Pick<Api.Cluster, "scheme" | "problems">} props */
-function Standing({ nodes, next_loss: nextLoss, scheme, problems }) {
+/** @param {Api.Nodes & {scheme: string, report?: Api.HealthReport}} props */
+function Standing({ nodes, next_loss: nextLoss, scheme, report }) {
   const away = offlineNodes({ nodes }).length;
   const title = away ? t("nodes.away", { count: away, all: nodes.length }) : t("nodes.all", { count: nodes.length });
-  const { nodes: _, ...others } = problems; // each box says its own
-  const kind = away || nextLoss === "data" ? "bad" : nextLoss === "nothing" ? "good" : "warn";
   return h(
     Health,
-    { kind, title, problems: others },
+    { ...healthOf(report, nextLoss !== "nothing"), title },
     h("p", null, t(`next-loss.${nextLoss}`)),
     h("p", null, schemeWords(scheme)),
   );

@@ -1,10 +1,20 @@
 // The Overview page: health, capacity, traffic and connection details. Each part appears only if the user may read its source.
 
-import { listBuckets, listPolicyWarnings, readActivity, readCapacity, readCluster, readMetrics, readNodes } from "../admin.js";
+import {
+  listBuckets,
+  listPolicyWarnings,
+  readActivity,
+  readCapacity,
+  readCluster,
+  readHealth,
+  readMetrics,
+  readNodes,
+} from "../admin.js";
 import { formatBytes } from "../format.js";
 import { Button } from "../parts/button.js";
 import { copy } from "../parts/clipboard.js";
 import { Failure } from "../parts/failure.js";
+import { HEALTH_KINDS } from "../parts/health.js";
 import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Heading, showLoaded, Waiting } from "../parts/page.js";
@@ -21,12 +31,13 @@ import {
   jobAlerts,
   nodeAlerts,
   policyAlerts,
+  problemAlerts,
   scrubAlerts,
   trafficAlerts,
   usedBytes,
 } from "./attention.js";
 import { RequestsChart, TrafficChart } from "./charts.js";
-import { offlineNodes, schemeWords } from "./drive.js";
+import { schemeWords } from "./drive.js";
 
 /** @typedef {import("../preact.js").ComponentChildren} Children */
 /** @template T @typedef {import("../state/loading.js").Loaded<T>} Loaded */
@@ -63,6 +74,7 @@ async function listAllBuckets(signal) {
 export function Page() {
   const isOperator = may("objstore:GetCluster");
   const cluster = useSource(isOperator, readCluster);
+  const health = useSource(isOperator, readHealth);
   const nodes = useSource(isOperator && isCluster(), readNodes);
   const activity = useSource(may("objstore:GetActivity"), readActivity);
   const scrub = useSource(may("objstore:GetActivity"), readScrub);
@@ -70,14 +82,15 @@ export function Page() {
   const capacity = useSource(isOperator, readCapacity, SLOW_REFRESH_MS);
   const buckets = useSource(true, listAllBuckets, SLOW_REFRESH_MS);
   const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
-  const sources = [cluster, nodes, activity, scrub, metrics, buckets, warnings];
+  const sources = [cluster, health, nodes, activity, scrub, metrics, buckets, warnings];
   const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
   const jobs = activity.data?.jobs ?? [];
   const isHealing = repairsOf(jobs).length > 0;
   const alerts = [
     ...(scrub.data ? scrubAlerts(scrub.data) : []),
     ...(nodes.data ? nodeAlerts(nodes.data) : []),
-    ...(cluster.data ? driveAlerts(cluster.data, Boolean(scrub.data?.unrecoverable)) : []),
+    ...(cluster.data ? driveAlerts(cluster.data) : []),
+    ...problemAlerts(health.data?.problems ?? [], { scrub: scrub.data?.unrecoverable, nodes: nodes.data, jobs: activity.data }),
     ...(activity.data ? jobAlerts([...activity.data.jobs, ...activity.data.other_jobs]) : []),
     ...trafficAlerts(metrics.data?.points ?? []),
     ...bucketAlerts(buckets.data ?? []),
@@ -96,7 +109,7 @@ export function Page() {
       { class: "tiles" },
       isOperator
         ? [
-            tile("overview.health", cluster, (data) => h(Health, { ...data, nodes: nodes.data, isHealing })),
+            tile("overview.health", health, (data) => h(Health, { health: data.health, cluster: cluster.data })),
             tile("overview.stored", capacity, (data) => h(Stored, data)),
             tile("overview.capacity", capacity, (data) => h(Capacity, data)),
           ]
@@ -123,15 +136,13 @@ const tile = (title, loaded, draw) =>
     showLoaded(loaded, (data) => data && draw(data)),
   );
 
-/** @param {Api.Cluster & {nodes?: Api.Nodes | null, isHealing: boolean}} props */
-function Health({ state, drives, problems, scheme, nodes, isHealing }) {
-  const offline = drives.filter((drive) => !drive.is_up).length;
-  const isHealthy = state === "ready" && !offline && !Object.keys(problems).length && !(nodes && offlineNodes(nodes).length);
-  const kind = !isHealthy ? "bad" : isHealing ? "warn" : "good";
+/** @param {{health: Api.HealthReport["health"], cluster?: Api.Cluster | null}} props */
+function Health({ health, cluster }) {
+  const [all, count] = [cluster?.drives.length ?? 0, cluster?.drives.filter((drive) => !drive.is_up).length];
   return [
-    h("p", { class: `figure ${kind}` }, t(!isHealthy ? "overview.degraded" : isHealing ? "healing" : "overview.healthy")),
-    h("p", null, offline ? t("drives.away", { count: offline, all: drives.length }) : t("drives.all", { count: drives.length })),
-    h("p", { class: "quiet" }, schemeWords(scheme)),
+    h("p", { class: `figure ${HEALTH_KINDS[health]}` }, t(health === "healing" ? health : `overview.${health}`)),
+    cluster && h("p", null, count ? t("drives.away", { count, all }) : t("drives.all", { count: all })),
+    cluster && h("p", { class: "quiet" }, schemeWords(cluster.scheme)),
   ];
 }
 

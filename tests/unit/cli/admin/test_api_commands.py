@@ -9,7 +9,8 @@ from urllib.request import urlopen
 import anyio
 
 from objstore.cli.admin import api
-from objstore.cli.admin.api_commands import _placement_lines, _status_lines
+from objstore.cli.admin.api_commands import _placement_lines
+from objstore.cli.admin.status import _status_lines
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
 from objstore.server.node import open_node
@@ -48,7 +49,7 @@ def test_status_and_placement_count_drives_and_name_the_redundancy() -> None:
     cluster |= {"cluster_id": "c", "node_id": "n", "durable_shards_min": 1, "ring": ring}
     job = {"name": "gc", "is_running": True, "left": 3, "done": None, "ended": None}
     activity = api.decode(api.Activity, {"jobs": [], "other_jobs": [job]})
-    assert list(_status_lines(api.decode(api.Cluster, cluster), activity)) == [
+    assert list(_status_lines(api.decode(api.Cluster, cluster), api.HealthReport(), activity)) == [
         "ready, 1 of 2 drives online, objects stored as 2 copies",
         "  /a  1.0 KiB of 2.0 KiB free",
         "  /b  OFFLINE: read-only",
@@ -70,6 +71,6 @@ def test_a_store_without_a_server_is_explained_too(command, tmp_path) -> None:
 
     anyio.run(make)
     assert command("status", data=tmp_path / "data").stdout.startswith(
-        "ready, 1 of 1 drive online, objects stored as 1 copy"
+        "stopped, 1 of 1 drive online, objects stored as 1 copy"
     )
     assert command("search box", data=tmp_path / "data").stdout == "0 objects, 0 B\n"

@@ -48,6 +48,7 @@ READING = [
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
+    "status": 1,
     "ldap test": 1,
     "drive retire": 1,
     "warehouse show": 1,

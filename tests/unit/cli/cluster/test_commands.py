@@ -17,6 +17,7 @@ from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.peers.secret import read_secrets
 from objstore.membership.changes import ChangeRequest
 from objstore.membership.diagnosis import Problem
+from objstore.membership.health_report import conclude
 
 
 def test_secret_command_makes_its_output_file_readable_only_by_the_owner(tmp_path) -> None:
@@ -79,10 +80,11 @@ def test_resume_changes_only_the_throttle_of_a_paused_rebalance(monkeypatch, bef
 
 
 @pytest.mark.parametrize(
-    ("name", "codes"), [(None, [0, 0]), ("scrub", [0, 1]), ("directories", [0, 1])]
+    ("name", "codes"),
+    [(None, [0, 0]), ("scrub", [0, 1]), ("directories", [0, 1]), ("unknown", [1, 1])],
 )
 def test_only_a_strict_status_fails_for_warnings(monkeypatch, name, codes) -> None:
-    found = ClusterStatus(nodes=[], problems=[Problem(name=name, text="cause")] if name else [])
+    found = conclude(ClusterStatus(problems=[Problem(name=name, text="cause")] if name else []))
     monkeypatch.setattr("objstore.cli.cluster.status.ask_for_status", lambda *_: found)
     lines = (["status", "--json"], ["status", "--json", "--strict"])
     assert [

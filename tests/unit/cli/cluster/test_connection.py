@@ -17,7 +17,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import CHANGE, Outlook
-from objstore.membership.diagnosis import Diagnosis
+from objstore.membership.diagnosis import PROBLEMS, Diagnosis
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE
 from objstore.membership.redundancy import SAFETY, Redundancy
 from objstore.model.errors import InvalidArgument, Unavailable
@@ -79,7 +79,7 @@ def test_status_of_a_starting_node_says_what_its_startup_is_waiting_for(run):
     router.register(VIEWS, views)
     Diagnosis(readiness).serve(SimpleNamespace(address="a:1", others=(), router=router))
     code, output = run(router, "status")
-    versions, problem, verdict = output.splitlines()[-3:]
+    versions, problem, *_, verdict = output.splitlines()[3:]
     assert code == 1
     assert versions.startswith("WARNING: nodes run different versions (1.0, 1.1)")
     assert problem == "NOT READY a:1: starting: waiting for etcd"
@@ -87,6 +87,19 @@ def test_status_of_a_starting_node_says_what_its_startup_is_waiting_for(run):
     document = json.loads(run(router, "status", "--json")[1])
     assert document["safety"] is None
     assert document["problems"][0]["is_blocking"]
+
+
+@pytest.mark.parametrize("failing", [PROBLEMS, FAULT_TOLERANCE, HEALING, SAFETY])
+def test_a_query_that_fails_on_an_older_node_is_not_counted_as_healthy(run, failing):
+    async def fail(_request):
+        raise Unavailable("it timed out")
+
+    responses = [(VIEWS, []), (PROBLEMS, []), (SAFETY, Redundancy(catalogue=1, data=1))]
+    router = responding(one for one in responses if one[0] is not failing)
+    router.register(failing, fail)
+    for words in (["status"], ["status", "--strict"], ["wait", "--timeout", "0"]):
+        code, output = run(router, *words)
+        assert (code, "could not be checked: it timed out" in output) == (1, True)
 
 
 def test_wait_command_prints_what_it_is_waiting_for_until_the_cluster_is_healthy_and_balanced(

@@ -1,0 +1,111 @@
+"""The command `status`: prints the server's health report, and exits by its verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any, Final
+
+import click
+import msgspec
+
+from objstore.cli.admin import api
+from objstore.cli.admin.command import admin_command
+from objstore.cli.admin.drives import drive_lines
+from objstore.cli.errors import RequestError
+from objstore.cli.healing import work_text
+from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
+from objstore.model.plural import counted
+
+__all__ = ["read_details", "status"]
+
+_SPACE_S: Final = 5.0
+
+
+@admin_command(
+    click.Group(),
+    "status",
+    "Show the health of the store: drives, problems, background jobs, size and fault tolerance.\n\n"
+    "It needs the permission objstore:GetCluster, and objstore:GetActivity to list the jobs.\n\n"
+    "Exit code: 0 healthy; 1 there is a problem, a check could not be made, or the store is stopped; "
+    "2 the store cannot be reached.",
+    "status",
+    reads=True,
+)
+async def status(client: api.Client, *, is_json: bool) -> int:
+    # In this order, the problems include the losses of every rebuild that is shown as finished.
+    activity = await api.optional(client, api.Activity, "activity", "Jobs are not listed")
+    cluster = await api.get(client, api.Cluster, "cluster")
+    report = await _health(client)
+    policies, space = await read_details(client)
+    lines = chain(
+        _status_lines(cluster, report, activity),
+        [space_line(**space)] if space else (),
+        *(one.lines() for one in (policies.policy_warnings if policies else ())),
+        report.fault_tolerance.lines() if report.fault_tolerance else (),
+        [f"Health: {report.health}"],
+    )
+    document = api.raw(cluster) | (api.raw(activity) if activity else {}) | space
+    document |= api.raw(policies) if policies else {"policy_warnings": []}
+    document |= {"health": report.health, "problems": _by_name(report)}
+    document["fault_tolerance"] = msgspec.to_builtins(report.fault_tolerance)
+    echo_response(document, map(with_store, lines), is_json=is_json)
+    if client.has_store_open:
+        echo("No server is running. This is the state of the stopped store.", err=True)
+    return int(not report.is_healthy())
+
+
+async def _health(client: api.Client) -> api.HealthReport:
+    """Get the report. For an older server, build it from what the server offers."""
+    try:
+        return await api.get(client, api.HealthReport, "health")
+    except RequestError as error:
+        if error.code != "NoSuchPath":
+            raise
+    from objstore.membership.diagnosis import Problem  # noqa: PLC0415 - keeps --help fast
+    from objstore.membership.health_report import conclude  # noqa: PLC0415 - likewise
+
+    tolerance = await api.optional(
+        client, api.FaultTolerance, "tolerance", "The fault tolerance is unknown"
+    )
+    found = (await api.get(client, api.Cluster, "cluster")).problems
+    found |= {} if tolerance else {"unknown": "the fault tolerance could not be checked"}
+    problems = [Problem(name=name, text=text) for name, text in found.items()]
+    return conclude(api.HealthReport(problems=problems, fault_tolerance=tolerance))
+
+
+async def read_details(client: api.Client) -> tuple[api.PolicyWarnings | None, dict[str, Any]]:
+    """Get the policy warnings and the size of the data, which do not affect the verdict."""
+    policies = await api.optional(
+        client, api.PolicyWarnings, "policy-warnings", "Stored policies were not checked"
+    )
+    size = await api.optional(
+        client, api.Capacity, "capacity", "The size of the data is unknown", _SPACE_S
+    )
+    names = ("logical_bytes", "physical_bytes", "is_physical_partial")
+    return policies, {name: getattr(size, name) for name in names if size and name in api.raw(size)}
+
+
+def _by_name(report: api.HealthReport) -> dict[str, str]:
+    texts: dict[str, list[str]] = {}
+    for one in report.problems:
+        where = f" (on {', '.join(one.nodes)})" if one.nodes else ""
+        texts.setdefault(one.name, []).append(one.text + where)
+    return {name: "; ".join(found) for name, found in texts.items()}
+
+
+def _status_lines(
+    cluster: api.Cluster, report: api.HealthReport, activity: api.Activity | None
+) -> Iterator[str]:
+    online = sum(drive.is_up for drive in cluster.drives)
+    drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
+    yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
+    yield from drive_lines(cluster)
+    for name, problem in _by_name(report).items():
+        yield f"{name}: {problem}"
+    running = "waits for the server" if cluster.state == "stopped" else "is running"
+    for job in (*activity.jobs, *activity.other_jobs) if activity else ():
+        if job.is_running:
+            yield f"Job {job.name} {running}{work_text(job)}"
+        if job.error:
+            yield f"Job {job.name} failed and is being retried: {job.error}"

@@ -1,0 +1,102 @@
+"""Connects the health report to its sources on a node, and keeps the metric `objstore_health` current."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from objstore.integrity.scrub.service import Scrub
+from objstore.jobs.activity import JobActivity
+from objstore.jobs.heal_progress import HEALING, HealingStatus
+from objstore.jobs.healing import HealingJob
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.membership.diagnosis import NODE_CHECK_S, Problem, no_response
+from objstore.model.errors import ObjstoreError
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Gauge
+from objstore.server.backends.interface import Backend
+
+if TYPE_CHECKING:
+    from objstore.membership.health_report import HealthReport
+
+__all__ = ["HealthMonitor"]
+
+_PRUNE_S: Final = 2.0
+_STATES: Final = ("healthy", "healing", "unknown", "degraded", "failing")
+
+
+class HealthMonitor(Job):
+    """Builds the health report on request, and once a minute for the metric."""
+
+    name = "health"
+    scope = Scope.NODE
+    first_delay_s = 30.0
+    interval_s = 60.0
+    is_continuous = True
+
+    def __init__(
+        self,
+        backend: Backend,
+        readiness: Readiness,
+        scrub: Scrub,
+        jobs: Sequence[Job],
+        activity: Callable[[], JobActivity],
+    ) -> None:
+        """`activity` is called late, because it reports on all jobs, including this one."""
+        super().__init__()
+        self._backend = backend
+        self._readiness = readiness
+        self._scrub = scrub
+        self._healers = [job for job in jobs if isinstance(job, HealingJob)]
+        self._activity = activity
+        self._health = "unknown"
+        if backend.peers is not None:
+            from objstore.membership.health_report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
+
+            backend.peers.router.register(HEALTH, lambda _: self.report())
+            backend.peers.router.register(HEALING, lambda _: self._healing())
+
+    async def report(self) -> HealthReport:
+        checks = self._backend.health_checks(self._readiness)
+        problems = {**checks.problems, "the background jobs": self._jobs}
+        report = await replace(checks, problems=problems, healing=self._healing).report()
+        self._health = report.health
+        return report
+
+    async def work(self) -> JobState:
+        await self.report()
+        return JobState.IDLE
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_health",
+            "1 for the state of the latest health report on the whole store.",
+            lambda: {state: float(state == self._health) for state in _STATES},
+            label="state",
+        )
+
+    async def _jobs(self) -> list[Problem]:
+        """The errors of jobs can name object keys, so the problem has only the names of the jobs."""
+        jobs, silent = await self._activity().collect(NODE_CHECK_S)
+        problems = [no_response("its background jobs", address) for address in silent]
+        if failing := ", ".join(sorted(name for name, job in jobs.items() if job.error)):
+            text = f"background jobs are failing: {failing}. `objstore-node job list` shows why"
+            problems.append(Problem(name="jobs", text=text))
+        return problems
+
+    async def _healing(self) -> HealingStatus:
+        # Listing drops the objects that were just deleted, which must not be reported as lost.
+        with suppress(ObjstoreError, TimeoutError):
+            async with asyncio.timeout(_PRUNE_S):
+                await self._scrub.unrecoverable()
+        progress = {
+            job.title: (await job.status() or JobStatus()).progress for job in self._healers
+        }
+        return HealingStatus(
+            rebuild=progress["rebuild"],
+            rebalance=progress["move"],
+            unrecoverable=await self._scrub.count_unrecoverable(),
+        )
