@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import shlex
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -16,7 +16,7 @@ import click
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, json_option
-from objstore.cli.output import json_result, show_progress, with_store
+from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
@@ -37,6 +37,9 @@ _REPLICA_WARNING: Final = (
 _REPLICA_STEP: Final = (
     "run `objstore-node scrub start --wait` on the running store, which repairs catalogs and shards. A restart repairs a "
     "control.sqlite. If the damage recurs, replace the drive."
+)
+_CLEANUP_STEP: Final = (
+    "the new backup is not affected. Remove these by hand, or fix the cause for the next run."
 )
 _KEPT: Final = (
     "Then back up again; --keep does not remove the last backup that can hold these objects."
@@ -153,8 +156,15 @@ class _Line:
     "--keep",
     metavar="COUNT",
     type=click.IntRange(min=1),
-    help="After the backup, keep only the newest COUNT backups. The newest complete backup is never deleted.  "
-    "[default: keep all]",
+    help="After the backup, keep only the newest COUNT backups. The newest complete backup is never deleted, nor is one that you "
+    "have renamed.  [default: keep all]",
+)
+@click.option(
+    "--trial-restore",
+    metavar="DIR",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Restore the new backup into a temporary folder in DIR, and delete that again. If this finds a problem, the exit code "
+    "is 1 and --keep removes nothing.",
 )
 @click.option(
     "--verify-percent",
@@ -181,11 +191,12 @@ class _Line:
     help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
 )
 @json_option
-def backup(
+def backup(  # noqa: PLR0913 - one for each option
     *,
     dirs: tuple[Path, ...],
     to: Path,
     keep: int | None,
+    trial_restore: Path | None,
     verify_percent: int,
     config: Path | None,
     is_json: bool,
@@ -198,7 +209,9 @@ def backup(
     line = _Line("saved")
     try:
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
-        made = save(to, keep or 0, verify_percent, line)
+        made = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
+        if trial_restore:
+            made = _after_trial(made, trial_restore, keep or 0)
     except StartupError as error:
         return print_startup_error(error, "No backup was created:")
     finally:
@@ -209,26 +222,51 @@ def backup(
             folder=str(made.folder), shards=made.manifest.shards, copied_bytes=made.copied_bytes
         )
         result.update(
-            warnings=[*made.warnings, *made.replica_warnings], unreadable=made.manifest.unreadable
+            warnings=[*made.warnings, *made.replica_warnings, *made.cleanup_warnings],
+            unreadable=made.manifest.unreadable,
         )
         click.echo(
             f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
         )
         _describe_verification(made.manifest)
+        if trial_restore and result["is_complete"]:
+            click.echo("The trial restore read the whole backup.")
         _describe_contents(made.manifest)
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
         if made.manifest.shards and _shares_filesystem(made.folder, dirs):
             click.echo(_SAME_FILESYSTEM)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
+    _report("warning: failed cleanups", made.cleanup_warnings, _CLEANUP_STEP)
     return max(
-        _report("warnings", made.warnings),
+        _report("warnings", list(map(with_store, made.warnings))),
         _report(
             "unreadable objects that were left out of the backup",
             made.manifest.unreadable,
             _LOST_STEP if dirs else _CLUSTER_LOST_STEP,
         ),
     )
+
+
+def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
+    """Restore a new backup, and apply `keep` only if that finds no problem."""
+    from objstore.integrity.backup.folder import clean_up  # noqa: PLC0415 - see the module docstring
+    from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - likewise
+
+    try:
+        with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as folder:
+            directories = [Path(folder, drive.folder) for drive in made.manifest.drives]
+            found = restore_backup(
+                made.folder, directories, as_new=True, progress=_Line("restored").show
+            )
+        problems = [*found.warnings, *found.damaged, *found.unreadable]
+    except (StartupError, OSError) as error:
+        problems = [str(error)]
+    if problems or made.warnings or made.manifest.unreadable:
+        return made._replace(
+            warnings=(*made.warnings, *(f"trial restore: {one}" for one in problems))
+        )
+    return clean_up(made, keep)
 
 
 def _save_directories(
@@ -297,7 +335,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         result.update(directories=list(map(str, dirs)), shards=made.shards, damaged=made.damaged)
         result.update(warnings=[*made.warnings, *made.replica_warnings], unreadable=unreadable)
         click.echo(
-            f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
+            f"Restored {counted(made.shards, 'shard')}. Start the server with: {suggest('serve', *dirs)}"
         )
         click.echo(_BESIDE_ORIGINAL if as_new or made.manifest.is_cluster else _REPLACES_ORIGINAL)
         if made.manifest.is_cluster:

@@ -266,5 +266,5 @@ class _Download:
 
 def _earlier_drives(to: Path, cluster: str) -> list[Path]:
     """Return the drives of the cluster's backups, newest first. Its backups as a standalone store may be erasure-coded."""
-    found = [path for path, saved in backups_in(to) if saved.store == cluster and saved.is_cluster]
+    found = [path for path, saved in backups_in(to, cluster) if saved.is_cluster]
     return [path / _DRIVE_FOLDER for path in reversed(found)]

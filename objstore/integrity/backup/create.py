@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -156,9 +157,9 @@ def _take(
     store, drives, _ = sources
     earlier = _earlier(part.parent, store)
     targets = {drive: part / drive.folder for drive in drives}
-    for drive, target in targets.items():
+    for target in targets.values():
         target.mkdir()
-        _copy_keys(drives[drive], target)
+    _copy_keys({drives[drive]: target for drive, target in targets.items()})
     skipped = copy_databases({d.drive_id: (path, targets[d]) for d, path in drives.items()})
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
@@ -236,16 +237,20 @@ def _pack_catalogs(
     return written_bytes
 
 
-def _copy_keys(directory: Path, target: Path) -> None:
-    for name in (ROOT_KEYS_FILE, STORE_KEY_FILE):
+def _copy_keys(targets: Mapping[Path, Path]) -> None:
+    """Copy the readable key files of each directory. The caller verifies the copies of the store key."""
+    errors = []
+    for (directory, target), name in product(targets.items(), (ROOT_KEYS_FILE, STORE_KEY_FILE)):
         try:
             content = (directory / name).read_bytes()
-        except OSError:
-            if name == ROOT_KEYS_FILE and (directory / name).exists():
-                raise
-            continue  # the caller verifies the copies of the store key
+        except OSError as error:
+            if name == ROOT_KEYS_FILE and not isinstance(error, FileNotFoundError):
+                errors.append(error)
+            continue
         with writing(target / name):
             replace_file(target / name, content)
+    if errors and not any((target / ROOT_KEYS_FILE).exists() for target in targets.values()):
+        raise errors[0]
 
 
 def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
@@ -262,8 +267,8 @@ def _earlier(to: Path, store: str) -> list[dict[DriveId, Path]]:
     """Return the directories of each backup of the store, newest first."""
     return [
         {drive.slot: path / drive.folder for drive in manifest.drives}
-        for path, manifest in backups_in(to)
-        if manifest.store == store and not manifest.is_cluster
+        for path, manifest in backups_in(to, store)
+        if not manifest.is_cluster
     ][::-1]
 
 

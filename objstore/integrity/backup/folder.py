@@ -6,30 +6,45 @@ import fcntl
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from objstore.clock import SystemClock
 from objstore.config.root_keys import STORE_KEY_FILE
-from objstore.config.text import printable
-from objstore.integrity.backup.manifest import BackupManifest, backups_in, write_manifest
+from objstore.integrity.backup.manifest import (
+    MANIFEST_NAME,
+    OWN_NAME,
+    UNFINISHED,
+    BackupManifest,
+    backups_in,
+    write_manifest,
+)
+from objstore.integrity.backup.packs import PACKS_NAME
+from objstore.integrity.backup.retention import surplus_backups
 from objstore.integrity.backup.shards import is_full
-from objstore.integrity.remedies import IN_WINDOW
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
+from objstore.storage.layout import is_own_name
 from objstore.storage.publish import sync_directory
 
-__all__ = ["KEY_LOST", "UNKNOWN_LOSS", "Backup", "Progress", "backup_errors", "write_backup"]
+__all__ = [
+    "KEY_LOST",
+    "UNKNOWN_LOSS",
+    "Backup",
+    "Progress",
+    "backup_errors",
+    "clean_up",
+    "write_backup",
+]
 
 Progress = Callable[[int, int, int], None]
 """Called with the shards saved, the total number of shards, and the bytes copied."""
-_UNFINISHED: Final = ".part"
-_LEFTOVERS: Final = f"????-??-??T??-??-??Z{_UNFINISHED}"
-"""Matches only unfinished backups, because the folder may contain unrelated files."""
 KEY_LOST: Final = (
     f"no directory has an intact {STORE_KEY_FILE}, so the access keys in this backup cannot be used, and --keep removes "
     "nothing: copy that file from an earlier backup into the store's directories"
@@ -50,6 +65,8 @@ class Backup(NamedTuple):
     """Problems of the store that the backup shares, other than unreadable objects."""
     replica_warnings: tuple[str, ...] = ()
     """Damaged files whose content the backup holds in other replicas or shards."""
+    cleanup_warnings: tuple[str, ...] = ()
+    """Old or unfinished backups that could not be removed."""
 
 
 def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -> Backup:
@@ -59,17 +76,44 @@ def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -
     """
     to.mkdir(exist_ok=True)
     with _locked(to):
+        _remove_leftovers(to)
         made = SystemClock().now()
         folder = _free_name(to, made // 1000)
-        part = folder.with_name(folder.name + _UNFINISHED)
+        part = folder.with_suffix(UNFINISHED)
         part.mkdir(mode=0o700)
-        backup = fill(part, made)._replace(folder=folder)
-        os.sync()
-        write_manifest(part, backup.manifest)
-        part.rename(folder)
+        try:
+            backup = fill(part, made)
+            earlier = (other.sequence + 1 for _, other in backups_in(to, backup.manifest.store))
+            manifest = replace(backup.manifest, sequence=max([made, *earlier]))
+            os.sync()
+            write_manifest(part, manifest)
+            part.rename(folder)
+        except BaseException:
+            shutil.rmtree(part, ignore_errors=True)
+            raise
         sync_directory(to)
-        _forget_old(to, backup, keep)
-    return backup
+    return clean_up(backup._replace(folder=folder, manifest=manifest), keep)
+
+
+def clean_up(new: Backup, keep: int) -> Backup:
+    """Remove the backups that `new` and `keep` make redundant, and return `new` with a warning for each failure; blocks."""
+    to, warnings = new.folder.parent, []
+    is_safe = keep and KEY_LOST not in new.warnings and UNKNOWN_LOSS not in new.warnings
+    try:
+        with _locked(to):
+            for path in surplus_backups(new.folder, new.manifest, keep) if is_safe else ():
+                try:
+                    if not all(os.access(at, os.W_OK) for at in (path, *path.glob("[0-9]*/"))):
+                        raise PermissionError("it is write-protected")
+                    # If the removal is interrupted, the rest must not pass for a backup.
+                    path.rename(_free_name(to, new.manifest.made // 1000).with_suffix(UNFINISHED))
+                except OSError as error:
+                    warnings.append(f"{path} cannot be removed: {error.strerror or error}")
+            sync_directory(to)
+            warnings += _remove_leftovers(to)
+    except (OSError, StartupError) as error:
+        warnings.append(f"old backups cannot be removed: {error}")
+    return new._replace(cleanup_warnings=tuple(warnings))
 
 
 @contextmanager
@@ -88,17 +132,11 @@ def backup_errors(to: Path) -> Iterator[None]:
 
 @contextmanager
 def _locked(to: Path) -> Iterator[None]:
-    """Lock the folder against concurrent backups, and delete the remains of interrupted ones."""
+    """Lock the folder against concurrent backups."""
     descriptor = os.open(to, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        for path in to.glob(_LEFTOVERS):
-            shutil.rmtree(path)
-        try:
-            yield
-        finally:
-            for path in to.glob(_LEFTOVERS):
-                shutil.rmtree(path, ignore_errors=True)
+        yield
     except BlockingIOError as error:
         raise StartupError(f"another backup to {to} is in progress") from error
     finally:
@@ -107,42 +145,36 @@ def _locked(to: Path) -> Iterator[None]:
 
 def _free_name(to: Path, made_s: int) -> Path:
     """Return an unused folder name for the backup time, advancing by a second while the name is taken."""
-    while (folder := to / f"{datetime.fromtimestamp(made_s, UTC):%Y-%m-%dT%H-%M-%SZ}").exists():
+    while True:
+        folder = to / f"{datetime.fromtimestamp(made_s, UTC):%Y-%m-%dT%H-%M-%SZ}"
+        if not any(map(os.path.lexists, (folder, folder.with_suffix(UNFINISHED)))):
+            return folder
         made_s += 1
-    return folder
 
 
-def _forget_old(to: Path, new: Backup, keep: int) -> None:
-    """Remove the store's backups beyond the newest `keep`.
-
-    The newest complete backup stays, and so do the last ones that can hold objects which the new one lacks.
-    """
-    if not keep or KEY_LOST in new.warnings or UNKNOWN_LOSS in new.warnings:
-        return
-    has_complete = new.manifest.is_complete
-    lacking = _names(new.manifest.unreadable)
-    superseded = _names(new.manifest.superseded)
-    others = [
-        (path, manifest)
-        for path, manifest in backups_in(to)
-        if manifest.store == new.manifest.store and path != new.folder
-    ]
-    for position, (path, manifest) in enumerate(reversed(others), 2):
-        only_here = lacking - _names(manifest.unreadable)
-        superseded_here = superseded - _names(manifest.unreadable + manifest.superseded)
-        if not manifest.problems:  # otherwise it may lack objects that it does not list
-            lacking -= only_here
-            superseded -= superseded_here
-        # A backup of an earlier version does not record its problems, so it may be the complete one.
-        may_be_complete = not (manifest.problems or manifest.unreadable)
-        is_needed = only_here or superseded_here or (may_be_complete and not has_complete)
-        has_complete = has_complete or manifest.is_complete
-        if position > keep and not is_needed:
-            doomed = to / f"{new.folder.name}{_UNFINISHED}"
-            path.rename(doomed)
-            shutil.rmtree(doomed)
+def _remove_leftovers(to: Path) -> list[str]:
+    """Delete what interrupted backups and removals have left. Return a warning for each failure."""
+    warnings = []
+    for path in filter(_is_leftover, to.glob(f"*{UNFINISHED}")):
+        shutil.rmtree(path, ignore_errors=True)
+        try:
+            if path.exists():
+                shutil.rmtree(path)
+        except OSError as error:
+            warnings.append(f"{path} cannot be removed: {error.strerror}")
+    return warnings
 
 
-def _names(listed: tuple[str, ...]) -> set[str]:
-    """Return names that stay the same when a version is retired."""
-    return {printable(name).removesuffix(IN_WINDOW) for name in listed}
+def _is_leftover(path: Path) -> bool:
+    """Check the content too, because other programs use the same suffix."""
+
+    def is_own(entry: Path) -> bool:
+        if not entry.name.isdigit():
+            return is_own_name(entry.name)
+        names = {inner.name for inner in entry.iterdir()}
+        return names <= {PACKS_NAME, "origins"} or any(map(is_own_name, names))
+
+    with suppress(OSError):
+        if OWN_NAME.fullmatch(path.stem) and not path.is_symlink():
+            return (path / MANIFEST_NAME).exists() or all(map(is_own, path.iterdir()))
+    return False

@@ -12,16 +12,25 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from objstore.storage.format import ShardId, directory_name
-from objstore.storage.layout import shard_path
+from objstore.storage.format import ShardId, directory_name, parse_name
+from objstore.storage.layout import SHARDS_NAME, shard_path
 
-__all__ = ["forget_origins", "link_to_sibling", "remember_origin", "saved_path"]
+__all__ = ["forget_origins", "link_to_sibling", "remember_origin", "saved_path", "saved_shards"]
 
 _ORIGINS_NAME: Final = "origins"
+
+
+def saved_shards(drive: Path) -> Iterator[ShardId]:
+    """Yield the shards in the backup of a drive, except those in folders that cannot be read."""
+    for folder, _, names in os.walk(drive / SHARDS_NAME, followlinks=True):
+        for shard_id in filter(None, map(parse_name, names)):
+            if shard_path(drive, shard_id).parent == Path(folder):
+                yield shard_id
 
 
 def saved_path(drive: Path, shard_id: ShardId) -> Path:

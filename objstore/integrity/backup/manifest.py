@@ -9,7 +9,8 @@ their identities.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,8 @@ from typing import Final
 import msgspec
 
 from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
@@ -25,6 +28,9 @@ from objstore.storage.publish import replace_file
 
 __all__ = [
     "DAMAGED_SHARD",
+    "MANIFEST_NAME",
+    "OWN_NAME",
+    "UNFINISHED",
     "BackupManifest",
     "SavedDrive",
     "backups_in",
@@ -35,6 +41,9 @@ __all__ = [
 MANIFEST_NAME: Final = "objstore-backup.json"
 FORMAT_VERSION: Final = 2
 """Version 1 has each catalog as a SQLite file, and version 2 as packs."""
+OWN_NAME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ")
+"""The names that `backup` gives. A backup with another name was renamed or copied by the operator."""
+UNFINISHED: Final = ".part"
 DAMAGED_SHARD: Final = "a damaged shard was left out: "
 """Starts the entry of `problems` for a shard whose object can still be read."""
 
@@ -77,11 +86,22 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The sum of `verified_percent` over this backup and all before it. The next backup's share starts there."""
     is_one_moment: bool = False
     """Whether all partitions of a cluster were saved at one moment. Not used for a standalone store, which always is."""
+    sequence: int = 0
+    """`made`, or more if that is needed to exceed the store's other backups in the folder. 0 up to release 0.3.0."""
 
     @property
     def is_complete(self) -> bool:
         """Whether the backup was verified and had no fault of any kind."""
         return self.problems == () and not self.unreadable
+
+    @property
+    def catalog_file(self) -> str:
+        return CATALOG_FILE_NAME if self.format_version == 1 else f"{PACKS_NAME}/{MAP_NAME}"
+
+    def holders(self, folder: Path, name: str) -> list[Path]:
+        """Return the numbered folders of the backup in `folder` that have a readable file of this name."""
+        drives = (folder / drive.folder for drive in self.drives)
+        return [drive for drive in drives if os.access(drive / name, os.R_OK)]
 
     def identity(self, drive: SavedDrive, store: str) -> DriveIdentity:
         return DriveIdentity(store, drive.drive_id, drive.created)
@@ -99,19 +119,14 @@ def read_manifest(folder: Path) -> BackupManifest:
     try:
         data = (folder / MANIFEST_NAME).read_bytes()
     except OSError as error:
-        if folder.suffix == ".part":
-            newest = max((path for path, _ in backups_in(folder.parent)), default=None)
-            raise StartupError(
-                f"{folder} is an unfinished backup",
-                next_step=f"restore a finished one; the newest is {newest}"
-                if newest
-                else "back up again",
-            ) from error
-        newest = max((path for path, _ in backups_in(folder)), default=None)
+        is_unfinished = folder.suffix == UNFINISHED
+        found = backups_in(folder.parent if is_unfinished else folder)
         raise StartupError(
-            f"{folder} is not a backup: {error.strerror}",
-            next_step=f"choose one of the backups in it; the newest is {newest}"
-            if newest
+            f"{folder} is an unfinished backup"
+            if is_unfinished
+            else f"{folder} is not a backup: {error.strerror}",
+            next_step=f"choose a finished backup; the newest is {found[-1][0]}"
+            if found
             else "choose a folder created by `objstore-node backup`",
         ) from error
     try:
@@ -122,17 +137,35 @@ def read_manifest(folder: Path) -> BackupManifest:
                 next_step="install that version, or a later one",
             )
         return msgspec.json.decode(data, type=BackupManifest)
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, UnicodeError) as error:
         raise StartupError(
             f"{folder / MANIFEST_NAME} is damaged: {error}", next_step="restore another backup"
         ) from error
 
 
-def backups_in(folder: Path) -> Iterator[tuple[Path, BackupManifest]]:
-    """Yield the backups of a folder in order of their time, except those whose manifest cannot be used."""
-    for path in sorted(folder.glob(f"*/{MANIFEST_NAME}")):
-        with suppress(StartupError):
-            yield path.parent, read_manifest(path.parent)
+def backups_in(folder: Path, store: str | None = None) -> list[tuple[Path, BackupManifest]]:
+    """Return the backups in a folder, or those of one store, oldest first. A copy precedes its original.
+
+    Symbolic links, unfinished backups and those without a usable manifest are left out.
+    """
+    found = []
+    for path in (folder / name for name in sorted(next(os.walk(folder), ("", [], []))[1])):
+        with suppress(StartupError, OSError):
+            is_finished = path.suffix != UNFINISHED or not OWN_NAME.fullmatch(path.stem)
+            if is_finished and not path.is_symlink() and (path / MANIFEST_NAME).is_file():
+                found.append((path, read_manifest(path)))
+    found = [(path, manifest) for path, manifest in found if store in {None, manifest.store}]
+
+    def order(backup: tuple[Path, BackupManifest]) -> tuple[int, ...]:
+        path, own = backup
+        # Release 0.3.0 records no sequence, but its `rotation_end` also grows with each backup in a folder.
+        before = (
+            m.sequence for _, m in found if m.rotation_end < own.rotation_end and m.made <= own.made
+        )
+        sequence = own.sequence or max(before, default=0)
+        return sequence, own.rotation_end, own.made, bool(OWN_NAME.fullmatch(path.name))
+
+    return sorted(found, key=order)
 
 
 class _Formatted(msgspec.Struct):

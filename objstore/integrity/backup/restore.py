@@ -5,9 +5,11 @@ Each directory gets its identity last, so an interrupted restore is not a store 
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +28,7 @@ from objstore.integrity.backup.linked_shards import (
     link_to_sibling,
     remember_origin,
     saved_path,
+    saved_shards,
 )
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
@@ -33,8 +36,9 @@ from objstore.integrity.backup.manifest import (
     SavedDrive,
     read_manifest,
 )
-from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME
+from objstore.integrity.backup.packs import PACKS_NAME
 from objstore.integrity.backup.pause import pause_restored_store
+from objstore.integrity.backup.replicas import mend_catalog, mend_control, mend_root_keys
 from objstore.integrity.backup.shards import copy_shard, is_full
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import DatabaseCheck, check_databases
@@ -45,10 +49,10 @@ from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
-from objstore.storage.format import ShardId, parse_name
+from objstore.storage.format import ShardId
 from objstore.storage.layout import (
-    SHARDS_NAME,
     complete_drive,
+    is_own_name,
     read_identity,
     replace_identity,
     shard_path,
@@ -122,7 +126,7 @@ def _places(
 
     The backup of a cluster takes any number of directories.
     """
-    layout = read_layout([folder / drive.folder for drive in manifest.drives])
+    layout = read_layout(manifest.holders(folder, CONTROL_FILE_NAME))
     saved = len(manifest.drives)
     total = saved + (0 if layout is None else len(_absent(layout, manifest.drives)))
     if len({os.path.realpath(directory) for directory in directories}) != len(directories):
@@ -150,9 +154,8 @@ def _absent(layout: StoreLayout, drives: Collection[SavedDrive]) -> list[str]:
 
 
 def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
-    catalog = CATALOG_FILE_NAME if manifest.format_version == 1 else f"{PACKS_NAME}/{MAP_NAME}"
-    for name in (catalog, CONTROL_FILE_NAME):
-        if not any(os.access(folder / drive.folder / name, os.R_OK) for drive in manifest.drives):
+    for name in (manifest.catalog_file, CONTROL_FILE_NAME):
+        if not manifest.holders(folder, name):
             raise StartupError(
                 f"{folder} has no readable {name}",
                 next_step="check its permissions, copy the whole backup again, or restore another one",
@@ -166,7 +169,7 @@ def _require_empty(directories: Sequence[Path]) -> None:
         except DriveUnavailable as error:
             raise StartupError(
                 f"the backup cannot be restored: {error}",
-                next_step="choose an empty directory; you can delete files left by an interrupted restore",
+                next_step="choose an empty directory",
             ) from error
         if identity is not None:
             raise StartupError(
@@ -192,16 +195,7 @@ def _verified(
             f"every {CONTROL_FILE_NAME} in the backup is damaged",
             next_step="empty the directories, and restore another backup",
         )
-    warnings = [
-        f"the backup lacks the store's directory {path}: to rebuild its data from the other directories, "
-        "start the server with an empty filesystem mounted there, or with an empty directory at another path"
-        for path in _absent(layout, places)
-    ]
-    if restored.shards < manifest.shards:
-        warnings.append(
-            f"{manifest.shards - restored.shards:,} of {manifest.shards:,} shard files are missing from the backup: "
-            "if it was copied, the copy is incomplete"
-        )
+    warnings = _missing_parts(restored, folder, _absent(layout, places))
     if inspect_store_key(layout.control_file, directories).is_lost:
         warnings.append(
             f"the backup has no intact {STORE_KEY_FILE}: copy that file from another backup into {directories[0]}, "
@@ -209,10 +203,17 @@ def _verified(
         )
     drives = {drive.drive_id: directory for drive, directory in places.items()}
     databases = check_databases(layout, drives)
+    is_minority = mend_control(drives, databases)
     damaged = _damaged_files(folder, manifest, databases, faults)
     # A fault of the packs can be in a column without a checksum, which only a majority of intact replicas would correct.
     if databases.has_loss or 2 * sum(map(bool, faults.values())) >= max(1, len(faults)):
         warnings, damaged = warnings + damaged, []
+    if layout.metadata is not None:
+        damaged += [
+            f"{folder / drive.folder} in the backup has no catalog"
+            for drive in manifest.drives
+            if not (places[drive] / CATALOG_FILE_NAME).exists()
+        ]
     if databases.has_unknown_loss:
         warnings.append(
             "the damage has no intact replica and may affect more objects than are listed: restore another backup"
@@ -223,6 +224,12 @@ def _verified(
         lost += missing_objects(layout, drives, slots, databases.applied)
     except (ObjstoreError, *READ_ERRORS) as error:
         warnings.append(f"the shards cannot be compared with the catalog ({error})")
+    if mend_catalog(layout, drives, databases, faults) or is_minority:
+        warnings.append(
+            "most replicas of the catalog or the control store are missing or damaged: the store was restored from the "
+            "others, which may lack writes"
+        )
+    warnings += mend_root_keys(directories)
     known = set(map(printable, manifest.unreadable))
     return restored._replace(
         # Earlier versions recorded too low a run number when the server restarted during the backup.
@@ -233,6 +240,26 @@ def _verified(
         replica_warnings=damaged
         + [one for one in manifest.problems or () if one.startswith(DAMAGED_SHARD)],
     )
+
+
+def _missing_parts(restored: Restored, folder: Path, absent: Sequence[str]) -> list[str]:
+    manifest = restored.manifest
+    warnings = [
+        f"the backup lacks the store's directory {path}: to rebuild its data from the other directories, "
+        "start the server with an empty filesystem mounted there, or with an empty directory at another path"
+        for path in absent
+    ]
+    warnings += [
+        f"{folder / drive.folder} is missing from the backup, or cannot be read"
+        for drive in manifest.drives
+        if not os.access(folder / drive.folder, os.R_OK | os.X_OK)
+    ]
+    if restored.shards < manifest.shards:
+        warnings.append(
+            f"{manifest.shards - restored.shards:,} of {manifest.shards:,} shard files are missing from the backup: "
+            "if it was copied, the copy is incomplete"
+        )
+    return warnings
 
 
 def _damaged_files(
@@ -256,7 +283,7 @@ def _unpack_catalogs(
     return {
         drive.drive_id: unpack_catalog(source, places[drive], has_rows=manifest.is_cluster)
         for drive in manifest.drives
-        if ((source := folder / drive.folder) / PACKS_NAME).exists()
+        if os.access((source := folder / drive.folder) / PACKS_NAME, os.F_OK)
     }
 
 
@@ -269,30 +296,43 @@ def _fill(
         skipped = {CONTROL_FILE_NAME} if is_spread else set()
         if drive not in manifest.drives:
             skipped.add(CATALOG_FILE_NAME)
-        _copy_files(folder / drive.folder, directory, skipped)
+        _copy_files(folder / drive.folder, directory, skipped, damaged)
         complete_drive(directory)
     for drive in manifest.drives:
         source = folder / drive.folder
         directory_of = spread_over(source, places) if is_spread else None
-        for path in source.glob(f"{SHARDS_NAME}/*/*"):
-            if (shard_id := parse_name(path.name)) is not None:
-                directory = places[drive] if directory_of is None else directory_of(shard_id)
-                try:
-                    _restore_shard(source, directory, shard_id)
-                except Corrupt as error:
-                    damaged.append(f"{path}: {error}")
-                yield
+        for shard_id in saved_shards(source):
+            directory = places[drive] if directory_of is None else directory_of(shard_id)
+            try:
+                _restore_shard(source, directory, shard_id)
+            except (Corrupt, FileNotFoundError) as error:
+                damaged.append(f"{shard_path(source, shard_id)}: {error}")
+            yield
     for directory in places.values():
         forget_origins(directory)
 
 
-def _copy_files(source: Path, directory: Path, skipped: Collection[str]) -> None:
-    for path in source.iterdir():
-        if path.is_file() and path.name not in skipped:
+def _copy_files(
+    source: Path, directory: Path, skipped: Collection[str], damaged: list[str]
+) -> None:
+    for name in next(os.walk(source), ("", [], []))[2]:
+        if is_own_name(name) and name not in skipped:
             # The backup's own mode may be read-only, or open to everyone on a filesystem without modes.
-            (directory / path.name).touch(mode=0o600)
-            with writing(directory / path.name):
-                shutil.copyfile(path, directory / path.name)
+            (directory / name).touch(mode=0o600)
+            try:
+                with writing(directory / name):
+                    shutil.copyfile(source / name, directory / name)
+            except OSError as error:
+                if _is_readable(source / name):
+                    raise
+                (directory / name).unlink()
+                damaged.append(f"{source / name}: {error.strerror}")
+
+
+def _is_readable(path: Path) -> bool:
+    with suppress(OSError), path.open("rb") as file:
+        return bool(hashlib.file_digest(file, "sha1"))
+    return False
 
 
 def _restore_shard(source: Path, directory: Path, shard_id: ShardId) -> None:

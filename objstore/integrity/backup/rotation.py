@@ -43,7 +43,7 @@ EVERYTHING: Final = Rotation(0, _GROUPS)
 
 def next_rotation(to: Path, store: str, percent: int) -> Rotation:
     """Return the turn of a store's next backup below `to`. After a backup that was not verified, it covers everything."""
-    earlier = [manifest for _, manifest in backups_in(to) if manifest.store == store]
+    earlier = [manifest for _, manifest in backups_in(to, store)]
     is_trusted = bool(earlier) and earlier[-1].problems is not None
     start = max((manifest.rotation_end for manifest in earlier), default=0)
     return Rotation(start, percent if is_trusted else _GROUPS)

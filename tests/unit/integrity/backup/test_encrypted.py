@@ -123,7 +123,7 @@ def test_the_default_ring_is_in_the_backup_until_it_is_protected(tmp_path):
         assert "objstore-default is now at version 3" in run("rotate", server=server)
         assert "has started" in run("rewrap", server=server)
         assert "in plaintext" not in run("backup", data, "--to", tmp_path / "to")
-    run("restore", next(backups_in(tmp_path / "to"))[0], "--to", tmp_path / "new")
+    run("restore", backups_in(tmp_path / "to")[0][0], "--to", tmp_path / "new")
     with serve(tmp_path / "new") as server:
         assert server.client().get_object(**BUCKET, Key="key")["Body"].read() == BODY
 

@@ -1,0 +1,75 @@
+"""The nightly script of docs/backups.md, run as printed."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.manifest import read_manifest, write_manifest
+from objstore.testing import S3Server
+from tests.e2e.test_backup_damage import LARGE, folders
+from tests.e2e.test_clients_docs import LABELLED, ROOT
+from tests.kit.machines.files import fingerprint
+
+pytestmark = pytest.mark.system
+
+PAGE = (ROOT / "docs" / "backups.md").read_text(encoding="utf-8")
+(SCRIPT,) = (text for _, name, text in LABELLED.findall(PAGE) if name == "nightly")
+KEEP = 14
+
+
+def test_the_script_on_a_healthy_a_hung_a_killed_and_a_degraded_store(tmp_path):
+    directories = [tmp_path / f"drive {name}" for name in "abc"]
+    script, to, scratch = tmp_path / "nightly", tmp_path / "the backups", tmp_path / "for trials"
+    script.write_text(SCRIPT)
+    script.chmod(0o755)
+    scratch.mkdir()
+
+    def night(**variables):
+        """Run the script as cron does. Require a new backup after a success, and the same earlier ones after a failure."""
+        before = {path: fingerprint(path) for path in folders(to)}
+        variables["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
+        words = [script, to, scratch, *directories]
+        done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
+        assert (list(scratch.iterdir()), done.stdout) == ([], "")
+        assert bool(done.stderr) == bool(done.returncode), done.stderr
+        if done.returncode:
+            assert {path: fingerprint(path) for path in before} == before
+        else:
+            assert folders(to)[:-1] == list(before)[1 - KEEP :]
+            assert read_manifest(folders(to)[-1]).is_complete
+        return done.returncode
+
+    with S3Server(directories, buckets=["data"], syncs=False) as server:
+        server.client().put_object(Bucket="data", Key="key", Body=LARGE)
+        first = create_backup(directories, to).folder
+        for day in range(1, KEEP):
+            earlier = shutil.copytree(
+                first, to / f"2001-01-{day:02}T02-00-00Z", copy_function=os.link
+            )
+            write_manifest(earlier, replace(read_manifest(first), sequence=day))
+        assert night() == 0
+        os.kill(server.pid, signal.SIGSTOP)
+        try:
+            assert night() == 0
+        finally:
+            server.kill()
+    assert night() == 0
+    trash = os.open(directories[0] / "trash", os.O_RDONLY)
+    try:
+        fcntl.flock(trash, fcntl.LOCK_EX)  # as a server that hangs while it purges its trash
+        assert night(TIME_LIMIT="1") == 124
+    finally:
+        os.close(trash)
+    with S3Server(directories, syncs=False):
+        directories[1].rename(tmp_path / "failed")
+        assert (night(), len(folders(to))) == (1, KEEP + 1)
