@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.iceberg.errors import BadRequest, CatalogError, Forbidden, NotFound, translated
+from objstore.iceberg.errors import BadRequest, CatalogError, CommitFailed, NotFound, translated
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.names import TableName
 from objstore.iceberg.state import CatalogState, Table
@@ -27,7 +27,7 @@ _CONCURRENT_DELETES: Final = 64
 
 
 class _Properties(msgspec.Struct):
-    properties: dict[str, object] = {}
+    properties: dict[str, object] | None = None
 
 
 async def drop_table(
@@ -62,31 +62,41 @@ async def _drop(
     await files.require("DeleteObject", seen.metadata)
     for location in seen.locations if purges else ():
         await files.require("ListObjectsV2", f"{location}/")
-    if purges and await _is_gc_disabled(files, seen):
-        raise BadRequest(
-            f"The table {name} has gc.enabled=false, so other tables may use its files. "
-            "Drop it without a purge, or remove the property first."
-        )
+    if purges:
+        await _require_gc_enabled(files, name, seen)
 
     def change(state: CatalogState) -> CatalogState:
         table = same_table(state, name, seen)
+        if purges and table != seen:
+            raise CommitFailed(
+                f"A commit has just changed {name}, perhaps its gc.enabled. Try again."
+            )
         return state.without_table(name).with_purges(name, table.locations if purges else ())
 
     before = await store.change(files, change)
-    if name.is_view and not await _is_gc_disabled(files, before.table(name)):
+    if name.is_view:
         # As in Java's JDBC catalog. No engine removes the orphan files of a view, and dbt drops views in every run.
         with suppress(CatalogError, ObjstoreError):
+            await _require_gc_enabled(files, name, before.table(name))
             await files.delete(before.table(name).metadata)
     return list(before.table(name).locations) if purges else []
 
 
-async def _is_gc_disabled(files: BucketFiles, table: Table) -> bool:
-    """A table whose metadata file is lost, damaged or not readable by the caller can still be purged."""
+async def _require_gc_enabled(files: BucketFiles, name: TableName, table: Table) -> None:
+    """Raise unless the metadata shows that the table's files may be deleted."""
     try:
-        found = msgspec.json.decode(await read_metadata(files, table.metadata), type=_Properties)
-    except (NotFound, BadRequest, Forbidden, msgspec.DecodeError, UnicodeError, RecursionError):
-        return False
-    return str(found.properties.get("gc.enabled", "true")).lower() != "true"
+        document = await read_metadata(files, table.metadata, as_server=True)
+        found = msgspec.json.decode(document, type=_Properties)
+    except (NotFound, BadRequest, msgspec.DecodeError, UnicodeError, RecursionError):
+        raise BadRequest(
+            f"The metadata file of {name} is lost or damaged, so it is unknown whether gc.enabled allows a purge. "
+            "Drop the table without a purge, and delete its files with an S3 client."
+        ) from None
+    if str((found.properties or {}).get("gc.enabled", "true")).lower() != "true":
+        raise BadRequest(
+            f"The table {name} has gc.enabled=false, so other tables may use its files. "
+            "Drop it without a purge, or remove the property first."
+        )
 
 
 async def _purge(store: CatalogStore, files: BucketFiles, location: str) -> None:

@@ -108,8 +108,9 @@ class BucketFiles:
     def uri(self, key: str) -> str:
         return uri_of(self.bucket.name, key)
 
-    async def read(self, key: str, bytes_max: int) -> bytes:
-        call = self._call(await self.require("GetObject", key))
+    async def read(self, key: str, bytes_max: int, *, as_server: bool = False) -> bytes:
+        """`as_server` is for a check whose result must not depend on the caller. The caller must not see the content."""
+        call = self._own_call() if as_server else self._call(await self.require("GetObject", key))
         request = GetObjectInput(self.bucket.name, ObjectKey(key.encode()))
         return await self._content(
             await self.services.handlers["get_object"](call, request), bytes_max

@@ -283,9 +283,9 @@ def same_table(state: CatalogState, name: TableName, authorized: Table) -> Table
     return table
 
 
-async def read_metadata(files: BucketFiles, key: str) -> bytes:
+async def read_metadata(files: BucketFiles, key: str, *, as_server: bool = False) -> bytes:
     try:
-        data = await files.read(key, METADATA_BYTES_MAX)
+        data = await files.read(key, METADATA_BYTES_MAX, as_server=as_server)
     except NoSuchKey:
         raise NotFound(f"Location does not exist: {files.uri(key)}") from None
     if len(data) > _INLINE_BYTES_MAX:
@@ -324,7 +324,7 @@ def _next_version(
     number = 0 if previous is None else int(previous[1]) + 1
     path = found.properties.get("write.metadata.path")
     folder = key_of(files.bucket.name, path) if path else f"{locations[0]}/metadata"
-    key = f"{folder}/{number:05d}-{uuid.uuid4()}.metadata.json"
+    key = f"{folder}/{number:05d}-{found.mark}{str(uuid.uuid4())[len(found.mark) :]}.metadata.json"
     return LoadedTable(Table(key, locations), found.document)
 
 

@@ -345,3 +345,19 @@ def test_a_namespace_has_the_permissions_of_its_folder(run):
         await root.create("team.u", location=location)
 
     run(story)
+
+
+def test_a_key_that_cannot_read_a_table_purges_it_only_if_gc_is_enabled(run):
+    async def story(web):
+        root = await IcebergClient.of_new_warehouse(web)
+        await root.create("db.kept", properties={"gc.enabled": "false"})
+        await root.create("db.free")
+        keys = await user(web, "una", ("Allow", "s3:*", "*"), ("Deny", "s3:GetObject", "/*"))
+        client = await root.signed_in(*keys)
+        assert (await client.fails("DELETE", table_path("db.kept"), purgeRequested="true"))[
+            0
+        ] == 400
+        await client.ok("DELETE", table_path("db.free"), purgeRequested="true")
+        assert await root.tables() == ["kept"]
+
+    run(story)

@@ -95,7 +95,7 @@ def test_a_parent_that_is_encoded_twice_is_found_unless_the_literal_name_exists(
     play(story)
 
 
-def test_a_purge_respects_gc_enabled_and_needs_no_metadata_file(play):
+def test_a_purge_needs_metadata_that_allows_it(play):
     async def story(client, s3):
         created = await client.create("db.t", properties={"gc.enabled": "False"})
         before = await s3.contents()
@@ -103,8 +103,10 @@ def test_a_purge_respects_gc_enabled_and_needs_no_metadata_file(play):
         assert await s3.contents() == before
         key = created["metadata-location"].removeprefix("s3://box/")
         await s3.ok("PUT", key, b"damaged")
-        await client.ok("DELETE", T, purgeRequested="true")
-        assert key not in await s3.contents()
+        assert await client.fails("DELETE", T, purgeRequested="true") == BAD
+        await s3.ok("DELETE", key)
+        assert await client.fails("DELETE", T, purgeRequested="true") == BAD
+        await client.ok("DELETE", T)
 
     play(story)
 

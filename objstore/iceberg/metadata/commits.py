@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from hashlib import sha256
 from typing import Final, NamedTuple
 
 import msgspec
@@ -49,6 +50,8 @@ class Metadata(NamedTuple):
     properties: dict[str, str]
     obsolete: tuple[str, ...] = ()
     """Earlier metadata files that the table's properties ask to delete after the commit."""
+    mark: str = ""
+    """The start of the UUID in the file's name, by which a repetition of the commit is recognized."""
 
 
 def create_table(request: CreateTable, location: str, now_ms: int) -> Metadata:
@@ -134,8 +137,9 @@ def create_by_commit(request: CommitTable, location: str, now_ms: int) -> Metada
     updates = list(map(read_update, request.updates))
     version = next((one.value for one in updates if one.action == "upgrade-format-version"), 2)
     table = TableBuilder(empty_table(version, location, now_ms), now_ms)
+    mark = _mark(updates)
     _apply(table, updates)
-    return _finished(table, None)
+    return _finished(table, None)._replace(mark=mark)
 
 
 def apply_commit(
@@ -144,17 +148,22 @@ def apply_commit(
     """Check the requirements and apply the updates. Return None if they change nothing."""
     requirements = [read_requirement(one, is_view=is_view) for one in request.requirements or ()]
     updates = list(map(read_update, request.updates))
+    mark = _mark(updates)
     with reading(uri):
         found = (
             ViewBuilder(msgspec.json.decode(current), now_ms)
             if is_view
             else read_table(current, now_ms)
         )
-        if isinstance(found, TableBuilder) and _is_replay(found, updates):
+        if (
+            mark
+            and isinstance(found, TableBuilder)
+            and _is_repeat(found, current, uri, updates, mark)
+        ):
             return None
         for requirement in requirements:
             requirement.check(found.document)
-        return _finished(found, uri) if _apply(found, updates) else None
+        return _finished(found, uri)._replace(mark=mark) if _apply(found, updates) else None
 
 
 @contextmanager
@@ -183,14 +192,58 @@ def read_table(data: bytes, now_ms: int) -> TableBuilder:
     return TableBuilder(document, now_ms)
 
 
-def _is_replay(table: TableBuilder, updates: list[Update]) -> bool:
-    """Recognize a commit that a client or proxy sends again. A conflict would make the client delete committed files."""
-    added = [one.value for one in updates if one.action == "add-snapshot"]
-    return bool(added) and all(
-        table.snapshots.get(one["snapshot-id"], {}).get(name) == one.get(name)
-        for one in added
-        for name in ("snapshot-id", "parent-snapshot-id", "manifest-list", "manifests")
+def _mark(updates: list[Update]) -> str:
+    """Return the first 23 characters of a UUID: 8 digits for the added snapshots, and 12 for all updates. Empty without any."""
+    added = [one.value["snapshot-id"] for one in updates if one.action == "add-snapshot"]
+    if not added:
+        return ""
+    first, rest = (
+        sha256(msgspec.json.encode(one, order="sorted")).hexdigest() for one in (added, updates)
     )
+    return f"{first[:8]}-{rest[:4]}-{rest[4:8]}-{rest[8:12]}"
+
+
+def _is_repeat(
+    table: TableBuilder, current: bytes, uri: str, updates: list[Update], mark: str
+) -> bool:
+    """Recognize a commit that a client or proxy sends again. A conflict would make the client delete committed files.
+
+    The name of a metadata file has the mark of its commit. Without that proof, all that the commit asks for must be in effect.
+    """
+    names = [uri, *(one["metadata-file"] for one in table.document.get("metadata-log", ()))]
+    if any(mark in name for name in names):
+        return True
+    for added in (one.value for one in updates if one.action == "add-snapshot"):
+        stored = table.snapshots.get(added["snapshot-id"], {})
+        summary = stored.get("summary") or {}
+        is_equal = added | {"summary": summary} == stored | {"summary": summary}
+        if not (is_equal and (added.get("summary") or {}).items() <= summary.items()):
+            return False
+    is_unmarked = not any(f"-{mark[:9]}" in name for name in names)
+    rest = [
+        one
+        for one in updates
+        if one.action != "add-snapshot" and not (is_unmarked and _is_passed(table, one))
+    ]
+    before, after = (read_table(current, table.now_ms) for _ in range(2))
+    with suppress(BadRequest):
+        _apply(after, rest)
+        before.finish(None)
+        after.finish(None)
+        return before.document == after.document
+    return False
+
+
+def _is_passed(table: TableBuilder, update: Update) -> bool:
+    """Return whether an update sets a branch to a snapshot that later commits have built on."""
+    if update.action != "set-snapshot-ref":
+        return False
+    at = table.refs.get(update.value["ref-name"], {}).get("snapshot-id", -1)
+    for _ in table.snapshots:  # Parents can form a cycle.
+        at = table.snapshots.get(at, {}).get("parent-snapshot-id", -1)
+        if at == update.value["snapshot-id"]:
+            return True
+    return False
 
 
 def _apply(builder: Builder, updates: list[Update]) -> bool:

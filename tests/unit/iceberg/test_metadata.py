@@ -294,3 +294,46 @@ def test_a_file_that_is_not_utf_8_is_a_bad_request():
 def test_a_time_beyond_64_bits_is_not_repaired():
     with pytest.raises(BadRequest):
         served(json.dumps(created() | {"last-updated-ms": 2**63}).encode(), "")
+
+
+class Marked:
+    """A table whose metadata files have the marks of their commits, or none, as those of 0.3.0."""
+
+    def __init__(self, *, has_marks):
+        self.data, self.uri, self.has_marks = json.dumps(created()).encode(), "0", has_marks
+
+    def changes(self, *updates):
+        request = CommitTable(list(updates), [])
+        found = commits.apply_commit(request, self.data, self.uri, NOW, is_view=False)
+        if found is not None:
+            self.data, self.uri = found.document, f"1-{found.mark * self.has_marks}"
+        return found is not None
+
+
+@pytest.mark.parametrize("has_marks", [True, False])
+def test_only_the_same_commit_is_a_repeat(has_marks):
+    table, setting = Marked(has_marks=has_marks), update("set-properties", updates={"a": "1"})
+    staged, publish = append(1)
+    assert table.changes(staged)
+    assert not table.changes(staged)
+    for other in ((staged, publish), (staged, setting), append(1, NOW + 1)[:1]):
+        with pytest.raises(BadRequest, match="already exists"):
+            table.changes(*other)
+    second = (*append(2), setting)
+    assert table.changes(*second)
+    assert table.changes(*append(3, more={"parent-snapshot-id": 2}))
+    assert not table.changes(*second)
+
+
+def test_a_mark_tells_a_repeat_from_another_commit_whatever_followed():
+    table, first = (
+        Marked(has_marks=True),
+        (*append(1), update("set-properties", updates={"a": "1"})),
+    )
+    table.changes(*first)
+    table.changes(
+        *append(2, more={"parent-snapshot-id": 1}), update("remove-properties", removals=["a"])
+    )
+    assert not table.changes(*first)
+    with pytest.raises(BadRequest, match="already exists"):
+        table.changes(*append(1))
