@@ -17,14 +17,14 @@ from objstore.admin.principal import AdminPrincipal, client_headers, find_bucket
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import ObjstoreError
-from objstore.model.features import POINT_IN_TIME_RESTORE, SNAPSHOTS
+from objstore.model.features import KEY_RESTORES, POINT_IN_TIME_RESTORE
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import KEY_BYTES_MAX, SNAPSHOTS_MAX
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Quota, Versioning
 from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
 from objstore.model.snapshots import created_at
-from objstore.model.warehouse import is_warehouse
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY, is_warehouse
 from objstore.s3.object_lock import date_text
 from objstore.service.pitr.records import (
     Phase,
@@ -77,6 +77,8 @@ class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
     """Delete the keys that were created later even if other keys could not be restored."""
     client_token: str = ""
     """A retry with the same token and parameters returns the first restore, while the bucket still lists it."""
+    key: Annotated[str, msgspec.Meta(min_length=1)] | None = None
+    """Restore only this key, instead of a prefix. For an undo snapshot, the default is the key of the restore that took it."""
 
 
 class RestoreChange(msgspec.Struct, frozen=True):
@@ -134,6 +136,8 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
     """The first 100."""
     failures: list[RestoreFailure]
     """The first 1,000."""
+    key: str | None = None
+    """Set if only this key is restored. `prefix` then has the same value."""
 
 
 class Restores(msgspec.Struct, frozen=True):
@@ -167,7 +171,7 @@ class DeletedKeysRequest(RestoreBucket, frozen=True, forbid_unknown_fields=True)
 
 
 class DeletedKey(msgspec.Struct, frozen=True):
-    """A deleted key. A restore with this `at` and `allow_incomplete` brings back its last content."""
+    """A deleted key. A restore with this `key`, `at` and `allow_incomplete` brings back its last content."""
 
     key: str
     deleted: str
@@ -183,6 +187,8 @@ class DeletedKeys(msgspec.Struct, frozen=True):
     keys: list[DeletedKey]
     next: str | None
     """Send as `after` to get the next page. Null on the last page."""
+    can_restore_key: bool = False
+    """Whether a restore accepts `key`. It does not while a node runs an older release."""
 
 
 class RestoreViews:
@@ -210,7 +216,7 @@ class RestoreViews:
         yield Operation(
             method="POST",
             path="restores",
-            summary="Start restoring a bucket or prefix to a point in time or a snapshot, or a dry run of that.",
+            summary="Start restoring a bucket, prefix or key to a point in time or a snapshot, or a dry run of that.",
             serve=self._start,
             request=NewRestore,
             response=Restore,
@@ -266,14 +272,14 @@ class RestoreViews:
 
     async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:
         bucket = await find_bucket(self._registry, request.bucket)
-        if request.snapshot and not request.prefix:
-            undone = await self._records.undone_prefix(bucket, request.snapshot)
-            request = msgspec.structs.replace(request, prefix=undone.decode())
+        request = await self._scoped(bucket, request)
         prefix = request.prefix.encode()
         if len(prefix) > KEY_BYTES_MAX:
-            raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
+            raise ConsoleError(
+                400, "InvalidParameter", "The prefix or key is longer than 1,024 bytes."
+            )
         _require_listing(principal, bucket, prefix)
-        if prefix and is_warehouse(bucket):
+        if prefix and is_warehouse(bucket) and (not request.key or prefix == ICEBERG_CATALOG_KEY):
             message = (
                 "A warehouse is restored without a prefix, so that its catalog and its files stay consistent. For one table, run "
                 f"`objstore-node warehouse rollback {bucket.name} NAMESPACE.TABLE --snapshot NAME`."
@@ -294,14 +300,30 @@ class RestoreViews:
             allows_data_loss=request.allow_data_loss,
             deletes_after_failures=request.delete_after_failures,
             snapshot=snapshot,
+            keys=(prefix,) if request.key else (),
         )
-        await self._features.require(SNAPSHOTS if snapshot else POINT_IN_TIME_RESTORE)
+        await self._features.admit(run)
+        await self._features.require(POINT_IN_TIME_RESTORE)
         async with self._starting:
             if first := await self._repeated(principal, bucket, request):
                 return shown_restore(first)
             await require_no_conflict(self._records, run)
             await shielded(self._add(run, bucket))
         return shown_restore(run)
+
+    async def _scoped(self, bucket: BucketRecord, request: NewRestore) -> NewRestore:
+        """Complete the key and the prefix. An undo changes no more keys than the restore that it undoes."""
+        if request.key and request.prefix:
+            raise ConsoleError(400, "InvalidParameter", "Specify `key` or `prefix`, not both.")
+        key, prefix = request.key, request.key or request.prefix
+        if (
+            request.snapshot
+            and not prefix
+            and (run := await self._records.undone_by(bucket, request.snapshot))
+        ):
+            prefix = run.prefix.decode()
+            key = prefix if run.keys else None
+        return msgspec.structs.replace(request, key=key, prefix=prefix)
 
     async def _repeated(
         self, principal: AdminPrincipal, bucket: BucketRecord, request: NewRestore
@@ -406,7 +428,8 @@ class RestoreViews:
                 if covered or versioning is not Versioning.UNSET:  # The rules of `_is_exact`.
                     times = date_text(deleted), date_text(at)
                     keys.append(DeletedKey(key, *times, not covered, history.is_prefix))
-        return DeletedKeys(keys, None if is_last else page[-1].key.decode())
+        after = None if is_last else page[-1].key.decode()
+        return DeletedKeys(keys, after, await self._features.is_supported(KEY_RESTORES))
 
     async def _get_window(
         self, principal: AdminPrincipal, request: RestoreBucket
@@ -468,8 +491,11 @@ async def require_no_conflict(records: RestoreRecords, new: RestoreRun) -> None:
         message = f"You have {_RUNNING_PER_REQUESTER} running restores. Wait for one to end."
         raise ConsoleError(409, "RestoreInProgress", message)
     for run in runs:
-        overlaps = run.prefix.startswith(new.prefix) or new.prefix.startswith(run.prefix)
-        if overlaps and run.bucket_id == new.bucket_id and not (run.is_dry_run or new.is_dry_run):
+        if (
+            run.bucket_id == new.bucket_id
+            and run.overlaps(new)
+            and not (run.is_dry_run or new.is_dry_run)
+        ):
             message = f"Restore {run.id} is changing the same keys. Wait for it or cancel it."
             if run.is_cancel_requested:
                 message = f"Restore {run.id} is being cancelled. Try again when it has ended."
@@ -478,7 +504,9 @@ async def require_no_conflict(records: RestoreRecords, new: RestoreRun) -> None:
 
 def _token_digest(principal: AdminPrincipal, request: NewRestore) -> str:
     """Return the last 16 digits of the ID of a restore with a client token, or "" without one."""
-    identity = msgspec.json.encode([principal.caller.arn, request])
+    identity = msgspec.json.encode([principal.caller.arn, request]).replace(
+        b',"key":null', b""
+    )  # as in 0.3.0
     return xxhash.xxh3_64_hexdigest(identity) if request.client_token else ""
 
 
@@ -505,6 +533,7 @@ def shown_restore(run: RestoreRun) -> Restore:
         id=run.id,
         bucket=run.bucket,
         prefix=run.prefix.decode(),
+        key=run.keys[0].decode() if len(run.keys) == 1 else None,
         at=date_text(run.at),
         snapshot=str(run.snapshot) if run.snapshot else None,
         undo_snapshot=str(run.undo_snapshot)

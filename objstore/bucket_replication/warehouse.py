@@ -48,7 +48,7 @@ _IDLE_POLL_S: Final = 5.0
 _RETRY_MS: Final = 3000
 _SPARED: Final = (
     "the bucket is no longer a warehouse or has no catalog, so its deletions could destroy the destination's tables; "
-    "run `objstore-node warehouse remove` at the destination too, or remove the rules"
+    "run `objstore-node warehouse remove BUCKET` at the destination too, or remove the rules"
 )
 
 

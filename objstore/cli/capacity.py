@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from objstore.cli.options import Parsed, json_option
-from objstore.cli.output import echo_response, format_size, scheme_text
+from objstore.cli.output import echo_response, format_size, scheme_text, suggest
 from objstore.config.quantities import parse_size
 from objstore.model.plural import counted
 
@@ -124,7 +124,9 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
     for number, one in enumerate(choices, 1):
         title = f"Option {number}{' (default)' if one.is_default else ''}"
         command = (
-            f"objstore-node tolerance {f'--survive {one.data}' if one.data else one.tolerance}"
+            suggest("tolerance", survive=one.data)
+            if one.data
+            else suggest("tolerance", one.tolerance)
         )
         if not (one.scheme and one.capacity and one.survives and one.protection):
             yield f"{title}: not possible, because `{command}` {one.reason}."

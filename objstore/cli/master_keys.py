@@ -19,7 +19,7 @@ __all__ = ["master_key", "master_keys"]
 
 _POLL_S: Final = 0.5
 _STARTED: Final = (
-    "The rewrap job has started. Follow it with: objstore-node master-key status --wait"
+    "The rewrap job has started. Follow it with `objstore-node master-key status --wait`."
 )
 _PROTECTIONS: Final = {
     "none": "none",
@@ -128,7 +128,7 @@ async def _state(client: api.Client) -> api.MasterKeys:
 async def _follow_rewrap(client: api.Client, *, is_json: bool) -> int:
     """A server runs the job in the background. On a stopped store, this command runs it to its end."""
     if not client.has_store_open:
-        echo(_STARTED, err=is_json)
+        echo(with_store(_STARTED), err=is_json)
         return 0
     state = await _state(client)
     if not state.error:

@@ -89,7 +89,9 @@ def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> 
     )
     mappings = view.mappings_of(user.dn, user.groups)
     if not mappings:
-        raise _failure("neither the user nor a group has a policy; run `objstore-node ldap attach`")
+        raise _failure(
+            "neither the user nor a group has a policy; run `objstore-node ldap attach POLICY --user NAME`"
+        )
     yield "; ".join(
         f"{', '.join(map(policy_name, one.attached))} from {one.dn}{'' if one in mappings else ' (Deny only)'}"
         for one in view.mappings_of(user.dn, user.groups + user.deny_only_groups)

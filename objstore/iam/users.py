@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hmac
 import re
 import secrets
@@ -47,6 +48,7 @@ _ID_LETTERS: Final = string.ascii_uppercase + "234567"
 _SECRET_LETTERS: Final = string.ascii_letters + string.digits
 _CHOSEN_KEY: Final = re.compile(r"[\w+=.@-]{3,128}", re.ASCII)
 _SESSION_KEY: Final = re.compile(r"ASIA[A-Z2-7]{16}")
+_DERIVED: Final = re.compile(r"iceberg-\S+ AKIA[A-Z2-7]{16} [0-9a-f]{40}")
 _SECRET_LENGTHS: Final = range(8, 129)
 _STATUS: Final = {"Active": True, "Inactive": False}
 
@@ -189,7 +191,14 @@ class UserActions:
     # --- keys
 
     async def create_access_key(self, call: IamCall) -> Answer:
+        """AWS lacks `Repeatable`: whoever may add a key for the user can get such a key again, by naming its `AccessKeyId`."""
         held = await self._key_holder(call)
+        if call.parameters.get("Repeatable") == "true" and call.parameters.get("AccessKeyId"):
+            key = named_key(call, held.record)
+            if not key.is_active or self._origin(held.record, key) != "repeatable":
+                raise ValidationError("The secret of this access key cannot be shown again.")
+            shown = _key_element(held.record, key)
+            return {"AccessKey": {**shown, "SecretAccessKey": self._directory.unsealed(key)}}
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerUser: {KEYS_MAX}")
         key, secret = self._new_key(call)
@@ -200,14 +209,34 @@ class UserActions:
     def _new_key(self, call: IamCall) -> tuple[AccessKey, str]:
         """Return a random key pair, or the one in `AccessKeyId` and `SecretAccessKey`, which AWS does not have."""
         parameters = call.parameters
+        if parameters.get("Repeatable") == "true":
+            secret = new_secret()
+            return chosen_key(
+                self._directory, self._repeatable_id(secret), secret, call.now
+            ), secret
         if parameters.get("AccessKeyId") is None and parameters.get("SecretAccessKey") is None:
             return new_key(self._directory, call.now)
         access_key, secret = parameters.text("AccessKeyId"), parameters.text("SecretAccessKey")
         return chosen_key(self._directory, access_key, secret, call.now), secret
 
+    def _repeatable_id(self, secret: str) -> str:
+        """The ID of a repeatable key follows from its random secret, so no stored field has to mark it."""
+        digest = self._directory.sealer.derive(f"repeatable key {secret}")
+        return "AKIA" + base64.b32encode(bytes.fromhex(digest)).decode()[:16]
+
+    def _origin(self, holder: Entity | Account, key: AccessKey) -> str | None:
+        """`derived` is the form of the keys that `warehouse add` of 0.3.0 computed from its caller's secret key."""
+        secret = self._directory.unsealed(key) or ""
+        if key.access_key == self._repeatable_id(secret):
+            return "repeatable"
+        return "derived" if _DERIVED.fullmatch(f"{holder.name} {key.access_key} {secret}") else None
+
     async def list_access_keys(self, call: IamCall) -> Answer:
         holder = (await self._key_holder(call)).record
-        keys = [(key.access_key, _key_element(holder, key)) for key in holder.keys]
+        keys = [
+            (key.access_key, {**_key_element(holder, key), "Origin": self._origin(holder, key)})
+            for key in holder.keys
+        ]
         return page_of(call, "AccessKeyMetadata", keys)
 
     async def get_access_key_last_used(self, call: IamCall) -> Answer:

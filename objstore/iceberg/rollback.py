@@ -1,22 +1,26 @@
 """Rollback of one table or view to a bucket snapshot.
 
-A rollback takes an undo snapshot, runs a restore that deletes nothing for each location of the table, and then moves the pointer
-if the undo snapshot still has the current one. It has no record of its own: the client repeats its request with the rollback's
-ID, which is part of the name of the undo snapshot and of the IDs of the restores.
+A rollback takes an undo snapshot, runs a restore that deletes nothing for each location of the table, checks the
+table's files and restores those outside its locations. Then it moves the pointer if the undo snapshot still has the current one.
+It has no record of its own: the client repeats its request with the rollback's ID, which is part of the name of the undo snapshot
+and of the IDs of the restores. The position of the check is only in memory, so another node starts it again.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
+from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
+from objstore.admin.errors import ConsoleError
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.restores import Restore, requester_of, require_no_conflict, shown_restore
 from objstore.cluster.control.store import ControlStore
@@ -32,21 +36,27 @@ from objstore.iceberg.errors import (
 )
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.names import SEPARATOR, TableName, checked_name, checked_namespace, folder_of
+from objstore.iceberg.references import Incomplete, Lost, References
 from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import read_metadata
 from objstore.model.errors import ObjstoreError
-from objstore.model.features import TABLE_ROLLBACKS
+from objstore.model.features import KEY_RESTORES, TABLE_ROLLBACKS
 from objstore.model.snapshots import created_at
 from objstore.service.pitr.records import ROLLBACK_MARK, RestoreRecords, RestoreRun, RestoreState
 from objstore.service.ports import Ids
+from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import SnapshotRegistry, view_of
 
 __all__ = ["NewTableRollback", "Rollbacks", "TableRollback"]
 
 _POLL_S: Final = 0.02
 _POLLS: Final = 50
-"""A request waits about 1 second for the restores."""
+"""A request waits about 1 second for the restores, and checks files for as long."""
+_KEYS_PER_RESTORE: Final = 200
+_RUNS_SHOWN: Final = 16
+_CHECKS_MAX: Final = 16
+_ABANDONED_S: Final = 120.0
 
 _Entry = tuple[TableName, Table]
 
@@ -64,6 +74,8 @@ class NewTableRollback(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
     id: Annotated[str, Meta(pattern=r"\A([0-9a-f]{16})?\Z")] = ""
     """Empty to start. While the state is `running`, repeat the request with the ID from the response."""
+    allow_incomplete: bool = False
+    """Move the pointer even if a file of the table is missing or cannot be checked."""
 
 
 class TableRollback(Struct, frozen=True, kw_only=True):
@@ -81,7 +93,7 @@ class TableRollback(Struct, frozen=True, kw_only=True):
     undo_snapshot: str | None
     """The ID of the bucket snapshot that was taken at the start. A rollback to it undoes this one."""
     restores: list[Restore]
-    """One for each location of the table."""
+    """One for each location of the table, then the latest ones of files outside them."""
 
 
 @dataclass(frozen=True)
@@ -114,14 +126,29 @@ class _Move:
         return state.with_table(self.name, self.after)
 
 
+@dataclass
+class _Check:
+    """The unfinished check of a rollback's files."""
+
+    walk: AsyncIterator[Lost]
+    lost: Lost = field(default_factory=dict)
+    runs: list[RestoreRun] = field(default_factory=list)
+    is_done: bool = False
+    expiry: asyncio.TimerHandle | None = None
+
+
 class Rollbacks:
     """Starts and continues rollbacks."""
 
-    def __init__(self, control: ControlStore, snapshots: SnapshotRegistry, ids: Ids) -> None:
+    def __init__(
+        self, control: ControlStore, registry: BucketRegistry, snapshots: SnapshotRegistry, ids: Ids
+    ) -> None:
         self._features = FeatureGate(control)
         self._records = RestoreRecords(control)
         self._snapshots = snapshots
+        self._registry = registry
         self._ids = ids
+        self._checks: dict[object, _Check] = {}
         self._store = CatalogStore()
         self._starting = asyncio.Lock()
 
@@ -145,7 +172,93 @@ class Rollbacks:
             request = msgspec.structs.replace(request, id=rollback)
             runs = self._new_runs(principal, files, move, snapshot, request)
             started = [await self._ensure(files, run, undo) for run in runs]
-        return await self._finish(files, move, await self._wait(files, started), undo)
+        runs, error, is_checked = await self._wait(files, started), "", False
+        if all(map(_has_succeeded, runs)):
+            owner = principal.caller.identity.access_key, snapshot, request
+            how = request.dry_run, request.allow_incomplete
+            references = References(files, self._registry.find, move.target, snapshot, *how)
+            check = self._checks.pop(owner, None) or _Check(references.walk())
+            is_checked, error = await self._check(principal, files, check, runs[0])
+            runs += check.runs
+            self._keep(owner, check, is_needed=not (is_checked or error))
+        if not error and all(run.ended for run in runs) and not all(map(_has_succeeded, runs)):
+            error = "Not all files can be restored."
+        return await self._finish(files, move, runs, undo, error if error or is_checked else None)
+
+    def _keep(self, owner: object, check: _Check, *, is_needed: bool) -> None:
+        """Keep a check for the next request."""
+        if check.expiry is not None:
+            check.expiry.cancel()
+        if is_needed:
+            if len(self._checks) >= _CHECKS_MAX:
+                del self._checks[next(iter(self._checks))]
+            self._checks[owner] = check
+            check.expiry = asyncio.get_running_loop().call_later(
+                _ABANDONED_S, self._checks.pop, owner, None
+            )
+
+    async def _check(
+        self, principal: AdminPrincipal, files: BucketFiles, check: _Check, first: RestoreRun
+    ) -> tuple[bool, str]:
+        """Continue a check for one request. Return whether all files exist now, and the error."""
+        clock = files.services.clock
+        deadline_s = clock.monotonic_s() + _POLLS * _POLL_S
+        try:
+            stored = reversed(await self._records.of_bucket(files.bucket))
+            runs = [run for run in stored if run.keys and run.rollback == first.rollback]
+            check.runs = await self._wait(files, (runs or check.runs)[-_RUNS_SHOWN:])
+            while all(map(_has_succeeded, check.runs)):
+                if check.is_done:
+                    return True, ""
+                lost = await anext(check.walk, None)
+                check.lost |= lost or {}
+                check.is_done = lost is None
+                if check.lost and (check.is_done or len(check.lost) >= _KEYS_PER_RESTORE):
+                    check.runs.append(await self._restore(principal, files, check.lost, first))
+                    check.lost = {}
+                if clock.monotonic_s() > deadline_s:
+                    break
+        except Incomplete as error:
+            return False, f"{error} To do without it, allow an incomplete rollback."
+        except (CatalogError, ConsoleError, ObjstoreError) as error:
+            cause = public_message(error) if isinstance(error, ObjstoreError) else str(error)
+            files_left = (
+                f" {files.uri(min(check.lost).decode())} must be restored." if check.lost else ""
+            )
+            return False, f"The table's files cannot be checked.{files_left} {cause}"
+        return False, ""
+
+    async def _restore(
+        self, principal: AdminPrincipal, files: BucketFiles, lost: Lost, first: RestoreRun
+    ) -> RestoreRun:
+        """Start restoring files outside the table's locations. A dry run stores no record, so the feature level stays."""
+        keys = tuple(sorted(lost))
+        prefix = os.path.commonprefix([key.decode() for key in keys])  # noqa: RUF071 - keys are not paths
+        _require_listing(principal, files, prefix, first.snapshot)
+        where = (
+            self._ids.data(principal.now).hex() + ROLLBACK_MARK + first.rollback,
+            first.bucket,
+            first.bucket_id,
+        )
+        when = first.at, principal.now, requester_of(principal)
+        run = RestoreRun(
+            *where,
+            prefix.encode(),
+            *when,
+            first.is_dry_run,
+            is_exact=False,
+            snapshot=first.snapshot,
+            keys=keys,
+        )
+        if run.is_dry_run and await self._features.is_supported(KEY_RESTORES):
+            run.state, run.ended = RestoreState.DONE, principal.now
+            for key in keys:
+                run.progress.add_change(key, lost[key])
+            return run
+        await self._features.require(KEY_RESTORES)
+        undo = await self._snapshots.find(files.bucket, _undo_name(first.rollback))
+        async with self._starting:
+            return await self._ensure(files, run, undo.id)
 
     async def _plan(self, files: BucketFiles, name: TableName, snapshot: int, start: int) -> _Move:
         """Authorize and check the rollback against the undo snapshot `start`, or the live bucket for 0."""
@@ -180,8 +293,7 @@ class Rollbacks:
         bucket, now, runs = files.bucket, principal.now, []
         suffix = ROLLBACK_MARK + (request.id or secrets.token_hex(8))
         for prefix in (f"{one}/" for one in move.target.locations):
-            for view in (bucket, view_of(bucket, snapshot)):
-                principal.require("ListObjectVersions", view, query={"prefix": prefix})
+            _require_listing(principal, files, prefix, snapshot)
             where = self._ids.data(now).hex() + suffix, bucket.name, bucket.bucket_id
             when = created_at(snapshot), now, requester_of(principal)
             how = request.dry_run, False
@@ -216,18 +328,20 @@ class Rollbacks:
             if all(run.ended is not None for run in runs):
                 break
             await asyncio.sleep(_POLL_S)
-            runs = [(await self._records.of_bucket(files.bucket, r.id) or [r])[0] for r in runs]
+            runs = [
+                r if r.ended else (await self._records.of_bucket(files.bucket, r.id) or [r])[0]
+                for r in runs
+            ]
         return runs
 
     async def _finish(
-        self, files: BucketFiles, move: _Move, runs: list[RestoreRun], undo: int
+        self, files: BucketFiles, move: _Move, runs: list[RestoreRun], undo: int, error: str | None
     ) -> TableRollback:
-        restores, error = [shown_restore(run) for run in runs], ""
-        is_running = any(run.ended is None for run in runs)
-        is_restored = all(r.state is RestoreState.DONE and not r.failures for r in restores)
+        """`error` is None while the rollback runs, and empty if all files exist."""
+        restores = [shown_restore(run) for run in runs]
+        is_running, is_restored = error is None, error == ""
         moves = is_restored and move.previous != (move.name, move.after)
-        if not (is_running or is_restored):
-            error = "Not all files can be restored, so the table stays at its present commit."
+        error = f"The table stays at its present commit. {error}" if error else ""
         if undo and not (is_running or moves or any(one.undo_snapshot for one in restores)):
             await self._snapshots.delete(files.bucket, undo)
             undo = 0
@@ -259,8 +373,19 @@ def _undo_name(rollback: str) -> str:
     return f"before-rollback-{rollback}"
 
 
+def _require_listing(
+    principal: AdminPrincipal, files: BucketFiles, prefix: str, snapshot: int
+) -> None:
+    for view in (files.bucket, view_of(files.bucket, snapshot)):
+        principal.require("ListObjectVersions", view, query={"prefix": prefix})
+
+
+def _has_succeeded(run: RestoreRun) -> bool:
+    return run.state is RestoreState.DONE and not run.progress.failures
+
+
 def _is_same(one: RestoreRun, other: RestoreRun) -> bool:
-    fields = ("bucket_id", "prefix", "snapshot", "is_dry_run")
+    fields = ("bucket_id", "prefix", "keys", "snapshot", "is_dry_run")
     return all(getattr(one, name) == getattr(other, name) for name in fields)
 
 

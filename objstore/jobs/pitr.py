@@ -222,7 +222,8 @@ class RestoreJob(Job):
         last = await self._last_key(run, bucket)
         while True:
             page, is_last = await scan.page(plan.position)
-            page = [history for history in page if history.key != last]
+            is_last |= bool(run.keys and page) and page[-1].key >= run.keys[-1]
+            page = [one for one in page if one.key != last and run.covers(one.key)]
             await self._require_coverage(run, bucket)
             restorer = await self._restorer(run, bucket, permissions, checkpoint)
             for batch in _batches(run, plan, page):
@@ -243,7 +244,7 @@ class RestoreJob(Job):
 
     async def _last_key(self, run: RestoreRun, bucket: BucketRecord) -> bytes:
         """The catalog object of a warehouse follows its files, unless an older release could take over and miss it."""
-        is_last = is_warehouse(bucket) and not run.prefix
+        is_last = is_warehouse(bucket) and not (run.prefix or run.keys)
         is_last = is_last and await FeatureGate(self.parts.control).is_supported(TABLE_ROLLBACKS)
         return ICEBERG_CATALOG_KEY if is_last else b""
 

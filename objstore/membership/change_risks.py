@@ -62,10 +62,10 @@ def require_catalog_quorum(
             stuck.append(silent)
     if stuck:
         needed = sorted({offline[node] for nodes in stuck for node in nodes})
-        without = " ".join(f"--without {address}" for address in sorted(offline.values()))
+        without = " --without ".join(sorted(offline.values()))
         raise InvalidArgument(
             f"{len(stuck)} catalog partitions have no quorum without {' and '.join(needed)}, and a removal would not restore it. "
-            f"Start a missing node first. If they are lost, run `objstore-node cluster recover {without}`"
+            f"Start a missing node first. If they are lost, run `objstore-node cluster recover --without {without}`"
         )
 
 

@@ -140,7 +140,7 @@ def _cause(safety: Redundancy) -> str:
         return (
             f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or see "
             "its warning in `objstore-node cluster status` and its log. "
-            "If it is lost, run `objstore-node cluster remove`."
+            "If it is lost, run `objstore-node cluster remove NODE`."
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"

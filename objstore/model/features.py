@@ -28,6 +28,7 @@ __all__ = [
     "ICEBERG_VIEWS",
     "INVENTORY",
     "INVENTORY_MAPS",
+    "KEY_RESTORES",
     "LDAP_NAMES",
     "LIFECYCLE",
     "LINKED_DATA",
@@ -197,7 +198,10 @@ RATE_LIMITS: Final = Feature(
     ),
 )
 
+KEY_RESTORES: Final = Feature("restores of single keys", 5, ("RestoreRun.keys",))
+
 FEATURES: Final = (
+    KEY_RESTORES,
     RATE_LIMITS,
     DRIVE_TOLERANCE,
     ICEBERG_VIEWS,

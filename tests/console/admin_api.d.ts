@@ -131,6 +131,7 @@ declare namespace Api {
   type DeletedKeys = {
     keys: Array<DeletedKey>;
     next: string | null;
+    can_restore_key: boolean;
   };
   type DeletedKeysRequest = {
     bucket: string;
@@ -545,6 +546,7 @@ declare namespace Api {
     allow_data_loss?: boolean;
     delete_after_failures?: boolean;
     client_token?: string;
+    key?: string | null;
   };
   type NewRestoreWindow = {
     bucket: string;
@@ -574,6 +576,7 @@ declare namespace Api {
     snapshot: string;
     dry_run?: boolean;
     id?: string;
+    allow_incomplete?: boolean;
   };
   type NewTarget = {
     name: string;
@@ -772,6 +775,7 @@ declare namespace Api {
     customer_encrypted: number;
     changes: Array<RestoreChange>;
     failures: Array<RestoreFailure>;
+    key: string | null;
   };
   type RestoreBucket = {
     bucket: string;

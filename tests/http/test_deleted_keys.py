@@ -147,12 +147,20 @@ def pitr(server, bucket, env):
     return run
 
 
-def test_a_command_that_covers_longer_keys_has_a_warning(pitr, s3, bucket):
+def test_a_command_that_covers_longer_keys_has_a_warning(pitr, s3, bucket, monkeypatch):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for key in ("cat.jpg", "dog.jpg"):
         s3.put_object(Bucket=bucket, Key=key)
         s3.delete_object(Bucket=bucket, Key=key)
     s3.put_object(Bucket=bucket, Key="cat.jpg.bak")
+    assert "--prefix" not in pitr("list").output
+
+    call = AdminClient.api
+
+    async def with_older_node(*arguments, **more):
+        return await call(*arguments, **more) | {"can_restore_key": False}
+
+    monkeypatch.setattr(AdminClient, "api", with_older_node)
     assert ["WARNING" in line for line in pitr("list").stdout.splitlines()] == [True, False]
 
 

@@ -12,6 +12,7 @@ from tests.http.test_iceberg_access import user
 from tests.http.test_iceberg_buckets import send_xml
 from tests.http.test_iceberg_views import VIEWS, V, replacing, view
 from tests.kit.clients.iceberg import CATALOG_KEY, IcebergClient, appending, table_path
+from tests.kit.clients.manifests import manifest, manifest_list
 from tests.kit.clients.restore import RestoreClient
 
 pytestmark = pytest.mark.usefixtures("small_layout")
@@ -28,6 +29,8 @@ class Scene(RestoreClient):
         await client.create("db.other")
         await client.commit("db.t", appending(1))
         await self.ok("PUT", "t/data", b"good")
+        for number in (1, 2, 3):
+            await self.ok("PUT", f"snap-{number}.avro", manifest_list())
         await self.snapshot("good")
         return self
 
@@ -105,7 +108,7 @@ def test_renamed_moved_and_purged_tables_return(play):
         for path in (T, table_path("db.other")):
             await client.ok("DELETE", path, purgeRequested="true")
         await client.ok("DELETE", "namespaces/db")
-        assert list(await scene.contents()) == [CATALOG_KEY]
+        assert [key for key in await scene.contents() if "snap-" not in key] == [CATALOG_KEY]
         assert await scene.outcome() == "done"
         assert (await client.tables(), await client.snapshot_ids("db.t")) == (["t"], [1])
         assert (await scene.contents())["t/data"] == b"good"
@@ -200,5 +203,79 @@ def test_an_interrupted_rollback_continues_and_never_drops_a_commit(
         assert 3 in await client.snapshot_ids(written)
         assert await scene.outcome() == "done"
         assert await client.snapshot_ids("db.t") == [1]
+
+    play(story)
+
+
+OUTSIDE = [f"landing/{number}" for number in range(5)]
+
+
+async def add_files(scene, *uris):
+    """Make these the files of `db.t` in the new snapshot `added`, and then overwrite the table."""
+    await scene.ok("PUT", "t/m2.avro", manifest(*uris, deleted=("s3://box/gone",)))
+    await scene.ok("PUT", "snap-2.avro", manifest_list("s3://box/t/m2.avro"))
+    await scene.client.commit("db.t", appending(2, 1))
+    await scene.snapshot("added")
+    await scene.client.commit("db.t", appending(3, 2))
+
+
+@pytest.mark.parametrize("poll_s", [0, 0.02])
+def test_files_outside_the_location_return_and_their_neighbors_stay(play, monkeypatch, poll_s):
+    async def story(scene, client):
+        for key in (*OUTSIDE, "landing/00", "landing/other"):
+            await scene.ok("PUT", key, b"good")
+        await scene.ok("DELETE", "snap-1.avro")  # Only the table's history needs it.
+        await add_files(scene, *(f"s3a://box/{key}" for key in (*OUTSIDE, CATALOG_KEY)))
+        await client.create("db.later")
+        for key in (*OUTSIDE[1:], "snap-2.avro", "t/m2.avro", "landing/other"):
+            await scene.ok("DELETE", key)
+        for key in (OUTSIDE[0], "landing/00"):
+            await scene.ok("PUT", key, b"bad")
+        monkeypatch.setattr("objstore.iceberg.rollback._POLL_S", poll_s)
+        monkeypatch.setattr("objstore.iceberg.rollback._KEYS_PER_RESTORE", 4)
+        for dry_run in (True, False):
+            found = await scene.roll_back(snapshot="added", dry_run=dry_run)
+            changed = [one["key"] for run in found["restores"] for one in run["changes"]]
+            assert (found["state"], sorted(changed)) == (
+                "done",
+                [*OUTSIDE, "snap-2.avro", "t/m2.avro"],
+            )
+        landed = {key: body for key, body in (await scene.contents()).items() if "landing" in key}
+        assert landed == dict.fromkeys(OUTSIDE, b"good") | {"landing/00": b"bad"}
+        assert (await client.snapshot_ids("db.t"), "later" in await client.tables()) == (
+            [1, 2],
+            True,
+        )
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "uri", ["s3://box/t/lost", "s3://box/lost", "s3://other/lost", "hdfs://host/file"]
+)
+def test_a_missing_file_is_named_and_the_pointer_stays(play, uri):
+    async def story(scene, client):
+        await add_files(scene, "s3://box/t/data", uri)
+        before = await scene.contents(), await scene.snapshots()
+        for dry_run in (True, False):
+            found = await scene.roll_back(snapshot="added", dry_run=dry_run)
+            assert (found["state"], uri in found["error"]) == ("failed", True)
+        assert (await scene.contents(), await scene.snapshots()) == before
+        assert await scene.outcome(snapshot="added", allow_incomplete=True) == "done"
+        assert await client.snapshot_ids("db.t") == [1, 2]
+
+    play(story)
+
+
+def test_a_file_that_cannot_be_checked_stops_the_rollback(play):
+    async def story(scene, client):
+        await scene.ok("PUT", "private", b"rows")
+        await add_files(scene, "s3://box/private")
+        keys = await user(scene.web, "una", ("Allow", "s3:*", "*"), ("Deny", "s3:Get*", "/private"))
+        assert "s3://box/private" in (await scene.roll_back("t", keys, snapshot="added"))["error"]
+        await scene.ok("PUT", "snap-3.avro", b"damaged")
+        await scene.snapshot("damaged")
+        assert "snap-3.avro" in (await scene.roll_back(snapshot="damaged"))["error"]
+        assert await client.snapshot_ids("db.t") == [1, 2, 3]
 
     play(story)

@@ -13,7 +13,7 @@ import os
 import re
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from objstore.api.app import NodeApp
 from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
 from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
+from objstore.cli.output import suggest
 from objstore.clock import SystemClock
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.root_keys import RootKeys, stored_root_keys
@@ -152,26 +153,35 @@ async def _connect(
 
 async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
     """Return whether --data names a store other than the server's, such as a restored copy with the same root keys."""
+    stores = _stores_in(dirs)
     try:
-        stores = {found.cluster_id for found in map(read_identity, dirs) if found is not None}
-        if not stores or (server := await client.api("GET", "cluster"))["cluster_id"] not in stores:
+        if (
+            not stores
+            or (server := await client.api("GET", "cluster"))["cluster_id"] not in stores.values()
+        ):
             return bool(stores)
-        # A copy keeps the store's ID. The paths of a server in a container may not be visible here.
-        paths = (
-            Path(one["directory"].removeprefix(one.get("node", "")).lstrip())
-            for one in server["drives"]
-        )
-        own = [one for one in paths if (found := read_identity(one)) and found.cluster_id in stores]
-        return bool(own) and not any(one.samefile(given) for one in own for given in dirs)
-    except RequestError as error:
-        if error.code == "AccessDenied":
-            raise StartupError(
-                "these keys may not ask which store the server has",
-                next_step="pass its endpoint with --url",
-            ) from error
-        return False
-    except (DriveUnavailable, OSError):
-        return False
+    except (RequestError, OSError, http.client.HTTPException) as error:
+        cause = f"the server does not say which store it has: {error}"
+        if isinstance(error, RequestError) and error.code == "AccessDenied":
+            cause = "these keys may not ask which store the server has"
+        raise StartupError(cause, next_step="pass its endpoint with --url") from error
+    # A copy keeps the store's ID. The paths of a server in a container may not be visible here.
+    paths = [
+        Path(one["directory"].removeprefix(one.get("node", "")).lstrip())
+        for one in server["drives"]
+    ]
+    own = [path for path, store in _stores_in(paths).items() if store in stores.values()]
+    return bool(own) and not any(one.samefile(given) for one in own for given in stores)
+
+
+def _stores_in(dirs: Sequence[Path]) -> dict[Path, str]:
+    """Return the ID of the store in each readable directory. A failed drive must not hide the others."""
+    stores = {}
+    for directory in dirs:
+        with suppress(DriveUnavailable, OSError):
+            if found := read_identity(directory):
+                stores[directory] = found.cluster_id
+    return stores
 
 
 def _connection_error(url: str, error: Exception, source: str = "") -> StartupError:
@@ -280,7 +290,7 @@ class AdminClient:
         if self.has_store_open:
             raise RequestError(
                 "ServerStopped",
-                f"The {job} does not advance while the server is stopped. Start the server, or run `objstore-node {command}`.",
+                f"The {job} does not advance while the server is stopped. Start the server, or run `{suggest(command)}`.",
             )
 
     async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:

@@ -30,10 +30,12 @@ _NEXT_STEPS: Final = {
     "incomplete restore": " To do that, add --allow-incomplete.",
     "reaches back": " Use that time or a later one for --at. `pitr list` shows the time for each deleted key.",
     "no restore window": " Look for a snapshot (`snapshot list`) or a backup. `pitr window` protects against later deletions.",
+    "unknown field `key`": " This server's release cannot restore one key. Upgrade it.",
     "snapshot does not exist": " `snapshot list` shows the names.",
 }
 """By a phrase of the server's error, which names no flag or command."""
 _OLD_SERVER: Final = "This server's release cannot list deleted keys. Upgrade it, or pass an upgraded node with --url."
+_ONLY_PREFIXES: Final = "Until all nodes are upgraded, a restore changes every key that starts with its --prefix. Try --dry-run."
 _FLAGS: Final = {
     "--dry-run": "Make every check and report the changes, without making them.",
     "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
@@ -44,6 +46,9 @@ _FLAGS: Final = {
 restore_options: Final = option_group(
     click.option(
         "--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix."
+    ),
+    click.option(
+        "--key", metavar="KEY", help="Restore only this key. Raises the feature level to 5."
     ),
     *(click.option(name, is_flag=True, help=text) for name, text in _FLAGS.items()),
     yes_option,
@@ -61,12 +66,12 @@ def _time(text: str) -> str:
 
 pitr: Final = command_group(
     "pitr",
-    "Undo deletions and overwrites: restore to a point in time. A bucket or a prefix returns to its "
+    "Undo deletions and overwrites: restore to a point in time. A bucket, a prefix or a key returns to its "
     "earlier state.\n\nThe bucket must have had versioning or a restore window at that "
     "time. Otherwise you need a snapshot (`snapshot restore`) or a backup (`objstore-node restore`).",
     "pitr window photos 7d  # beforehand, unless it has versioning",
     "pitr list photos       # afterwards: prints the undo commands",
-    "pitr restore photos --prefix a.jpg --at 2030-01-31T09:30:00Z",
+    "pitr restore photos --key a.jpg --at 2030-01-31T09:30:00Z",
 )
 
 
@@ -90,21 +95,29 @@ async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) ->
                 raise
             raise RequestError(error.code, _OLD_SERVER) from error
         for one, row in api.rows(page, "keys", page.keys):
-            when = {"at": one.at, "allow_incomplete": one.allow_incomplete}
-            command = suggest("pitr restore", query["bucket"], prefix=one.key, **when)
-            risk = " (WARNING: also reverts or deletes longer keys)" if one.is_prefix else ""
+            scope = {"key" if page.can_restore_key else "prefix": one.key}
+            command = suggest(
+                "pitr restore",
+                query["bucket"],
+                **scope,
+                at=one.at,
+                allow_incomplete=one.allow_incomplete,
+            )
+            is_risky = one.is_prefix and "prefix" in scope
+            risk = " (WARNING: also reverts or deletes longer keys)" if is_risky else ""
             echo_row(row, f"Deleted {one.deleted}, undo{risk} with: {command}", is_json=is_json)
-            note = "A restore also reverts or deletes other keys that start with its --prefix. Add --dry-run to check first."
+            note = "" if page.can_restore_key else _ONLY_PREFIXES
         after = page.next
-    click.echo(note, err=True)
+    if note:
+        click.echo(note, err=True)
 
 
 @admin_command(
     pitr,
     "restore",
-    "Restore a bucket or prefix to a point in time.\n\n"
+    "Restore a bucket, prefix or key to a point in time.\n\n"
     "To undo a deletion, run `pitr list` first: it prints this command with the right time. Keys that were created later "
-    "are deleted, so try --dry-run, or pass the key as --prefix. The bucket needs versioning or a window (`pitr window`).\n\n"
+    "are deleted, so try --dry-run, or name one key with --key. The bucket needs versioning or a window (`pitr window`).\n\n"
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
@@ -134,8 +147,10 @@ async def run_restore(
 ) -> int:
     """Start a restore, wait for it and report it. Return the exit code."""
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
+    if request["key"] is None:
+        del request["key"]  # Older servers reject the field.
     if request["allow_data_loss"] and not request["dry_run"]:
-        scope = f"{request['bucket']}/{request['prefix']}"
+        scope = f"{request['bucket']}/{request.get('key') or request['prefix']}"
         confirm(f"What this restore overwrites or deletes in {scope} may be permanently lost.")
     try:
         run: api.Restore = await api.post(client, api.AnyRestore, "restores", **request)
@@ -243,8 +258,9 @@ async def _wait(client: api.Client, run: api.Restore) -> api.Restore:
 
 def _title(run: api.Restore) -> str:
     kind = "Dry run" if run.dry_run else "Restore"
+    scope = f"{'the key ' if run.key else ''}{run.bucket}/{run.prefix}"
     target = f"snapshot {run.snapshot}" if run.snapshot else run.at
-    return f"{kind} of {run.bucket}/{run.prefix} to {target} ({run.state})"
+    return f"{kind} of {scope} to {target} ({run.state})"
 
 
 def _counts(run: api.Restore) -> str:
@@ -256,6 +272,7 @@ def _report(run: api.Restore) -> Iterator[str]:
     yield f"{run.id}  {_title(run)}"
     yield from change_lines(run)
     yield from _notes(run)
+    yield from _undo_lines(run)
 
 
 def change_lines(run: api.Restore) -> Iterator[str]:
@@ -285,16 +302,23 @@ def _notes(run: api.Restore) -> Iterator[str]:
         yield f"SSE-C: {counted(run.customer_encrypted, 'object')} can be read only with the earlier key."
     if not run.exact:
         yield "The result is not exact: versions that are permanently deleted or damaged were not considered."
+
+
+def _undo_lines(run: api.Restore) -> Iterator[str]:
+    name = "key" if run.key else "prefix"
+    scope = {name: run.prefix}
     if run.dry_run:
         yield "This dry run changed nothing."
+    elif "r" in run.id:  # `ROLLBACK_MARK`
+        yield "This restore is part of a table rollback. `warehouse rollback` to its undo snapshot undoes it."
     elif undo := run.undo_snapshot:
         yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
-        yield f"  {suggest('snapshot restore', run.bucket, undo, prefix=run.prefix)}"
+        yield f"  {suggest('snapshot restore', run.bucket, undo, **scope)}"
     elif (run.restored or run.deleted) and not run.snapshot:
-        scope = " the same prefix" if run.prefix else ""
+        same = f" the same {name}" if run.prefix else ""
         option = "" if run.exact else " with --allow-incomplete"
-        yield f"To undo it, restore{scope} to {run.started}{option}"
-        yield f"  {suggest('pitr restore', run.bucket, at=run.started, prefix=run.prefix, allow_incomplete=not run.exact)}"
+        yield f"To undo it, restore{same} to {run.started}{option}"
+        yield f"  {suggest('pitr restore', run.bucket, at=run.started, **scope, allow_incomplete=not run.exact)}"
         if run.allow_data_loss and not run.exact:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
 

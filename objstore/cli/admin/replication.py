@@ -16,7 +16,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group
-from objstore.cli.output import echo, echo_response, echo_row, show_progress, with_store
+from objstore.cli.output import echo, echo_response, echo_row, show_progress, suggest, with_store
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 
@@ -27,12 +27,12 @@ _RETRY_PAUSES_S: Final = (0.1, 0.5, 2, 4, 8)
 _TRANSIENT: Final = ("DestinationUnavailable", "ServiceUnavailable", "SlowDown", "InternalError")
 _LOG_EVERY_S: Final = 10.0
 _REMEDIES: Final = {
-    ("missing",): "enable paused rules, and run `objstore-node replication resync {bucket}`.",
+    ("missing",): "enable paused rules, and run `{resync}`.",
     ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
     "replicates version deletions back, first copy the version to a new one at the source.",
     ("tags", "lock"): "set the source's values on the replica.",
     ("extra", "order"): "delete the versions that only the destination has.",
-    ("catalog",): "`objstore-node replication status {bucket}` shows what the catalog waits for. If it shows nothing, "
+    ("catalog",): "`{status}` shows what the catalog waits for. If it shows nothing, "
     "and the destination has no commits of its own, resync.",
     ("unverified",): "correct the cause. For a store with its own version IDs, add --current-only.",
 }  # fmt: skip
@@ -100,8 +100,8 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
 @_destination_option
 async def resync(client: api.Client, bucket: str, destination: str, *, is_json: bool) -> None:
     await client.api("POST", f"{_path(bucket)}/resync", {"destination": destination})
-    line = f"Requested a resync. `objstore-node replication status {bucket}` shows its progress."
-    echo_response({"ok": True}, [with_store(line)], is_json=is_json)
+    line = f"Requested a resync. `{suggest('replication status', bucket)}` shows its progress."
+    echo_response({"ok": True}, [line], is_json=is_json)
 
 
 @admin_command(
@@ -202,10 +202,14 @@ class _Run:
         if counts["not_covered"]:
             line += f" No rule covers {counted(counts['not_covered'], 'other version')}."
         self._print("summary", {**counts, "differences": self._kinds, "error": self.error}, line)
+        resync, status = (
+            suggest("replication resync", self._bucket),
+            suggest("replication status", self._bucket),
+        )
         for group, remedy in _REMEDIES.items():
             if seen := [kind for kind in group if kind in self._kinds]:
                 echo(
-                    f"For {', '.join(seen)}: {with_store(remedy.format(bucket=self._bucket))}",
+                    f"For {', '.join(seen)}: {remedy.format(resync=resync, status=status)}",
                     err=True,
                 )
         if not (counts["verified"] or self._kinds or self.error):

@@ -97,13 +97,13 @@ async def diff(
 @admin_command(
     snapshot,
     "restore",
-    "Restore a bucket or prefix to a snapshot. Keys that the snapshot lacks are deleted.\n\n"
-    "To get one object back, pass its key as --prefix. `snapshot list` shows the snapshots. "
+    "Restore a bucket, prefix or key to a snapshot. Keys that the snapshot lacks are deleted.\n\n"
+    "To get one object back, pass --key. `snapshot list` shows the snapshots. "
     "The restore checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "It runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
     "Exit code: 0 every key was restored; 1 otherwise.",
     "snapshot restore photos monday --dry-run",
-    "snapshot restore photos monday --prefix 2026/cat.jpg",
+    "snapshot restore photos monday --key 2026/cat.jpg",
 )
 @_bucket
 @click.argument("snapshot")
@@ -279,7 +279,7 @@ def _table(found: api.BucketSnapshots) -> Iterator[str]:
 def _schedule_line(one: api.SnapshotSchedule) -> str:
     state = {
         "active": f"next at {one.next_run}",
-        "failing": f"failing: {one.error}",
+        "failing": f"failing: {with_store(one.error or '')}",
         "paused": with_store("paused until `objstore-node job resume lifecycle`"),
     }[one.state]
     every = format_duration(one.every_seconds)

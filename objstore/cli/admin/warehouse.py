@@ -15,7 +15,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.pitr import change_lines
 from objstore.cli.admin.warehouse_files import SettingsFile, filled
-from objstore.cli.admin.warehouse_keys import warehouse_user, working_keys
+from objstore.cli.admin.warehouse_keys import warehouse_user, warn_of_derived_keys, working_keys
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group, duration, hidden_alias
 from objstore.cli.output import echo, echo_response, restrict_output_file, suggest, with_store
@@ -67,6 +67,11 @@ warehouse: Final = command_group(
 )
 @click.option("--credential-hours", type=click.FloatRange(0.25, 168), hidden=True)
 @click.option("--no-user", is_flag=True, help="Create no user, and print placeholders for keys.")
+@click.option(
+    "--new-key",
+    is_flag=True,
+    help="Add a key for the user. The earlier one works until you remove it.",
+)
 @_client_option
 @click.option(
     "--output",
@@ -83,31 +88,26 @@ async def create(  # noqa: PLR0913 - its options
     seconds: int | None,
     credential_hours: float | None,
     no_user: bool,
+    new_key: bool,
     only: str | None,
     output: Path | None,
     is_json: bool,
 ) -> None:
     if output is not None and only is None:
         raise click.UsageError("--output needs --client.")
+    if new_key and no_user:
+        raise click.UsageError("--new-key and --no-user exclude each other.")
     prints_keys = not no_user if output is None else is_json
     is_redirected = prints_keys and restrict_output_file()
     seconds = seconds or (round(credential_hours * 3600) if credential_hours else None)
-    try:
-        status = await api.put(
-            client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds
-        )
-    except RequestError as error:
-        if error.code != "NoSuchBucket":
-            raise
-        await client.bucket("PUT", bucket, body=_ONE_PARTITION)
-        status = await api.put(
-            client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds
-        )
+    status = await _turn_on(client, bucket, seconds)
     template = _settings(status, only) if only else ""
     saved = None if output is None else SettingsFile(output, only or "", template)
-    user = None if saved is None else await working_keys(client, *saved.keys())
+    user = None if saved is None or new_key else await working_keys(client, *saved.keys())
     if user is None and not no_user:
-        user = await warehouse_user(client, status, is_required=bool(only or is_redirected))
+        user = await warehouse_user(
+            client, status, is_required=bool(only or is_redirected), adds_key=new_key
+        )
     note = "Replace ACCESS_KEY and SECRET_KEY with the keys of a user who may use the bucket."
     if user is not None:
         note = f"The settings contain the keys of the user {user['name']}. Keep them private."
@@ -119,6 +119,17 @@ async def create(  # noqa: PLR0913 - its options
         echo(f"The bucket {bucket} is a warehouse. {note}", err=only is not None)
     document = api.raw(status) | {"clients": status.clients, "user": user}
     echo_response(document, () if saved else _settings_lines(status, only), is_json=is_json)
+    await warn_of_derived_keys(client, bucket)
+
+
+async def _turn_on(client: api.Client, bucket: str, seconds: int | None) -> api.WarehouseStatus:
+    try:
+        return await api.put(client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds)
+    except RequestError as error:
+        if error.code != "NoSuchBucket":
+            raise
+    await client.bucket("PUT", bucket, body=_ONE_PARTITION)
+    return await api.put(client, api.WarehouseStatus, _path(bucket), credential_seconds=seconds)
 
 
 @admin_command(warehouse, "list", "List the warehouses.", "warehouse list", reads=True)
@@ -144,21 +155,30 @@ async def show(client: api.Client, /, *, bucket: str, only: str | None, is_json:
         echo("Replace ACCESS_KEY and SECRET_KEY. `warehouse add` fills them in.", err=True)
     lines = chain(() if only else _content_lines(status), _settings_lines(status, only))
     echo_response(status, lines, is_json=is_json)
+    await warn_of_derived_keys(client, bucket)
 
 
 @admin_command(
     warehouse,
     "rollback",
     "Return one table or view to the state that it has in a bucket snapshot. Other tables are not changed.\n\n"
-    "It brings back the files that were deleted or overwritten since, deletes none, and takes a snapshot with which you can "
-    "undo it. The table may have been dropped or renamed. Stop its writers first: a commit meanwhile makes the rollback fail. "
-    "If the command is interrupted, repeat it. Write a dot within a name as `\\.`. It raises the feature level to 4. "
+    "It brings back the files that were deleted or overwritten since, deletes none, and checks that none is missing. "
+    "It takes a snapshot with which you can undo it. "
+    "The table may have been dropped or renamed. Stop its writers first: a commit meanwhile makes the rollback fail. "
+    "If the command is interrupted, repeat it. Write a dot within a name as `\\.`. "
+    "It raises the feature level to 4, or to 5 for files outside the table's location. "
+    ""
     "Exit code: 0 the table is as in the snapshot; 1 otherwise.",
     "warehouse rollback lake shop.orders --snapshot nightly --dry-run",
 )
 @click.argument("bucket")
 @click.argument("table", metavar="NAMESPACE.TABLE")
 @click.option("--snapshot", required=True, metavar="NAME", help="Name or ID of a bucket snapshot.")
+@click.option(
+    "--allow-incomplete",
+    is_flag=True,
+    help="Roll back even if a file of the table is missing or cannot be checked.",
+)
 @click.option("--dry-run", is_flag=True, help="Check and report the changes, without making them.")
 async def rollback(
     client: api.Client, /, *, bucket: str, table: str, is_json: bool, **request: Any
@@ -167,6 +187,8 @@ async def rollback(
     if not levels:
         raise click.UsageError("Name the table as NAMESPACE.TABLE.")
     request |= {"namespace": "\x1f".join(levels), "name": name}
+    if not request["allow_incomplete"]:
+        del request["allow_incomplete"]  # Older servers reject the field.
     reported: set[tuple[str, str]] = set()
     while True:
         found = await api.post(client, api.TableRollback, f"{_path(bucket)}/rollback", **request)
@@ -182,7 +204,8 @@ async def rollback(
             reported |= {(run.id, ""), (run.id, run.error)}
     echo_response(found, _rollback_lines(found, bucket, table), is_json=is_json)
     if found.error:
-        echo(f"RollbackFailed: {found.error}", err=True)
+        hint = " The option is --allow-incomplete." if "incomplete rollback" in found.error else ""
+        echo(f"RollbackFailed: {found.error}{hint}", err=True)
     return int(found.state != "done")
 
 

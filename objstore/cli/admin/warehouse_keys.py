@@ -1,24 +1,23 @@
 """The user and the keys of `warehouse add`.
 
-The secret key is derived from the caller's secret key and a random access key, so a repeated command prints the same pair
-without storing it. A key that was removed or deactivated never returns.
+The secret key is random. The server shows it again to whoever may add a key for the user, so a repeated command prints the
+same pair. Release 0.3.0 derived it from the caller's secret key. Such a key keeps working, with a warning, until it is removed.
 """
 
 from __future__ import annotations
 
-import base64
 import json
-import secrets
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
 from objstore.cli.errors import RequestError
-from objstore.cli.output import echo, with_store
+from objstore.cli.output import echo, suggest
 
 if TYPE_CHECKING:
     from objstore.cli.admin import api
 
-__all__ = ["warehouse_user", "working_keys"]
+__all__ = ["warehouse_user", "warn_of_derived_keys", "working_keys"]
 
 _OBJECT_ACTIONS: Final = (
     *("s3:GetObject", "s3:PutObject", "s3:DeleteObject"),
@@ -45,10 +44,10 @@ async def working_keys(
 
 
 async def warehouse_user(
-    client: api.Client, status: api.WarehouseStatus, *, is_required: bool
+    client: api.Client, status: api.WarehouseStatus, *, is_required: bool, adds_key: bool
 ) -> dict[str, str] | None:
     """Return the keys of the warehouse's user. Unless they are required, an existing user gets no new key."""
-    name, arn = f"iceberg-{status.bucket}"[:64], f"arn:aws:s3:::{status.bucket}"
+    name, arn = _user_name(status.bucket), f"arn:aws:s3:::{status.bucket}"
     identity = await client("sts", "GetCallerIdentity")
     if identity.findtext(".//Account") != status.owner_account:
         return _without_keys(
@@ -59,7 +58,9 @@ async def warehouse_user(
     except RequestError as error:
         if error.code != "EntityAlreadyExists":
             raise
-        return await _existing_user(client, name, status.bucket, is_required=is_required)
+        return await _existing_user(
+            client, name, status.bucket, is_required=is_required or adds_key, adds_key=adds_key
+        )
     statements = [
         {"Effect": "Allow", "Action": _BUCKET_ACTIONS, "Resource": arn},
         {"Effect": "Allow", "Action": _OBJECT_ACTIONS, "Resource": f"{arn}/*"},
@@ -70,7 +71,7 @@ async def warehouse_user(
 
 
 async def _existing_user(
-    client: api.Client, name: str, bucket: str, *, is_required: bool
+    client: api.Client, name: str, bucket: str, *, is_required: bool, adds_key: bool
 ) -> dict[str, str] | None:
     policy = ""
     try:
@@ -82,15 +83,13 @@ async def _existing_user(
     if f":::{bucket}/" not in unquote(policy):
         return _without_keys(
             f"The user {name} exists. It lacks the policy of this command, so an earlier run may have been interrupted. "
-            f"If it is unused, run `objstore-node user remove {name}` and repeat this command.",
+            f"If it is unused, run `{suggest('user remove', name)}` and repeat this command.",
             is_required=is_required,
         )
-    keys = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=name)
-    for access_key in (key.findtext("AccessKeyId", "") for key in keys):
-        if user := await working_keys(client, access_key, client.derived_secret(access_key)):
-            return user
+    if not adds_key and (user := await _earlier_key(client, name)):
+        return user
     if not is_required:
-        advice = f"`objstore-node key add {name}` adds a key, and so does --client."
+        advice = f"`{suggest('key add', name)}` adds a key, and so does --client."
         return _without_keys(f"The user {name} exists. {advice}", is_required=False)
     try:
         return await _new_key(client, name)
@@ -98,17 +97,50 @@ async def _existing_user(
         if error.code != "LimitExceeded":
             raise
     return _without_keys(
-        f"The user {name} has two keys, whose secrets cannot be shown again. "
-        f"Remove one with `objstore-node key remove {name} KEY` and repeat this command.",
+        f"The user {name} has two keys{'' if adds_key else ', whose secrets cannot be shown again'}. "
+        f"Remove one with `{suggest('key remove', name, 'KEY')}` and repeat this command.",
         is_required=True,
     )
 
 
-async def _new_key(client: api.Client, name: str) -> dict[str, str]:
-    """Return the pair from the response, because an older server ignores the chosen one."""
-    access_key = "AKIA" + base64.b32encode(secrets.token_bytes(10)).decode()
-    chosen = {"AccessKeyId": access_key, "SecretAccessKey": client.derived_secret(access_key)}
-    key = await client("iam", "CreateAccessKey", UserName=name, **chosen)
+async def _keys(client: api.Client, name: str) -> list[tuple[str, str]]:
+    """Return the origin and the ID of each active key, with repeatable ones first, and then the newer ones."""
+    keys = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=name)
+    keys.sort(key=lambda key: (key.findtext("Origin") == "repeatable", key.findtext("CreateDate")))
+    active = (key for key in reversed(keys) if key.findtext("Status") == "Active")
+    return [(key.findtext("Origin", ""), key.findtext("AccessKeyId", "")) for key in active]
+
+
+async def _earlier_key(client: api.Client, name: str) -> dict[str, str] | None:
+    for origin, access_key in await _keys(client, name):
+        if origin == "repeatable":
+            return await _new_key(client, name, AccessKeyId=access_key)
+        if user := await working_keys(client, access_key, client.derived_secret(access_key)):
+            return user
+    return None
+
+
+async def warn_of_derived_keys(client: api.Client, bucket: str) -> None:
+    """A caller who may not list the keys cannot replace them either."""
+    name = _user_name(bucket)
+    with suppress(RequestError):
+        for access_key in (key for origin, key in await _keys(client, name) if origin == "derived"):
+            echo(
+                f"Warning: the secret of the key {access_key} was derived from an administrator's secret key. "
+                "Whoever knows that one can compute it, even after it has changed. To replace the key, give the clients "
+                f"the settings of `{suggest('warehouse add', bucket, new_key=True)}`, "
+                f"and then run `{suggest('key remove', name, access_key)}`.",
+                err=True,
+            )
+
+
+def _user_name(bucket: str) -> str:
+    return f"iceberg-{bucket}"[:64]
+
+
+async def _new_key(client: api.Client, name: str, **earlier: str) -> dict[str, str]:
+    """An older server ignores `Repeatable`, and never shows that key again."""
+    key = await client("iam", "CreateAccessKey", UserName=name, Repeatable="true", **earlier)
     return {
         "name": name,
         "access_key": key.findtext(".//AccessKeyId", ""),
@@ -119,5 +151,5 @@ async def _new_key(client: api.Client, name: str) -> dict[str, str]:
 def _without_keys(cause: str, *, is_required: bool) -> dict[str, str] | None:
     if is_required:
         raise RequestError("NoKeys", f"{cause} For settings without keys, add --no-user.")
-    echo(with_store(cause), err=True)
+    echo(cause, err=True)
     return None

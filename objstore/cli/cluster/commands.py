@@ -457,7 +457,7 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
         return print_startup_error(error, "Nothing was changed:")
     lines = [
         f"Restored the control store in {directory} to its state at {saving.time_of(saved.at)}",
-        "Next step: start all nodes, then run: objstore-node cluster recover",
+        "Next step: start all nodes, then run `objstore-node cluster recover`.",
     ]
     _print_result(saving.summary_of(saved, is_own=True), lines, is_json=is_json)
     return 0

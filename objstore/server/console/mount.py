@@ -203,7 +203,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         services.configurations,
         gateway.object_services(),
         partial(_reached_s3_address, parts.settings),
-        Rollbacks(parts.control, services.snapshots, parts.ids),
+        Rollbacks(parts.control, registry, services.snapshots, parts.ids),
     ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)

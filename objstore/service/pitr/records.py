@@ -159,6 +159,16 @@ class RestoreRun(Struct, array_like=True):
     """If set, the restore returns to this snapshot. `at` is then its creation time, and `is_exact` is false."""
     undo_snapshot: int = 0
     """The snapshot that was taken at the start (`objstore.service.pitr.snapshots`)."""
+    keys: tuple[bytes, ...] = ()
+    """If set, only these keys are restored. They are sorted, and start with `prefix`. Only a table rollback has several."""
+
+    def covers(self, key: bytes) -> bool:
+        return key in self.keys if self.keys else key.startswith(self.prefix)
+
+    def overlaps(self, other: RestoreRun) -> bool:
+        if self.keys or other.keys:
+            return any(self.covers(key) and other.covers(key) for key in self.keys + other.keys)
+        return self.covers(other.prefix) or other.covers(self.prefix)
 
     @property
     def rollback(self) -> str:
@@ -240,11 +250,11 @@ class RestoreRecords:
         newest_first = (runs[name] for name in sorted(runs, reverse=True))
         return [run for run in newest_first if run.bucket_id == bucket.bucket_id]
 
-    async def undone_prefix(self, bucket: BucketRecord, snapshot: str) -> bytes:
-        """Return the prefix of the restore whose undo snapshot has this name or ID. Empty for any other snapshot."""
+    async def undone_by(self, bucket: BucketRecord, snapshot: str) -> RestoreRun | None:
+        """Return the restore whose undo snapshot has this name or ID."""
         runs = (run for run in await self.of_bucket(bucket) if run.undo_snapshot)
-        names = ((run, (str(run.undo_snapshot), run.undo_name)) for run in runs)
-        return next((run.prefix for run, known in names if snapshot in known), b"")
+        runs = (run for run in runs if not (run.rollback and run.keys))
+        return next((r for r in runs if snapshot in {str(r.undo_snapshot), r.undo_name}), None)
 
     async def save(self, run: RestoreRun, cursor: tuple[Phase | None, bytes]) -> bool:
         """Store progress that continues from `cursor`. Return False if another coordinator got there first."""
@@ -268,7 +278,7 @@ class RestoreRecords:
     ) -> None:
         """Move an ended restore to its bucket, or drop it if that is gone.
 
-        An old restore of a prefix stays, without its lists of keys, while its undo snapshot is among `snapshots`.
+        An old restore of a prefix or a key stays, without its lists of keys, while its undo snapshot is among `snapshots`.
         """
         if bucket is not None:
             prefix = _ended_prefix(bucket)
@@ -278,7 +288,7 @@ class RestoreRecords:
                 old = _CODEC.decode(item.value)
                 if old.id == run.id:
                     continue
-                if not (old.prefix and old.undo_snapshot in snapshots):
+                if len(old.keys) > 1 or not (old.prefix and old.undo_snapshot in snapshots):
                     await self._control.delete(item.key)
                 elif old.progress.changes or old.progress.failures:
                     old.progress.changes, old.progress.failures = [], []

@@ -47,12 +47,17 @@ class SnapshotScan:
 
     async def page(self, after: bytes) -> tuple[list[KeyHistory], bool]:
         """Return the next keys, and whether they are the last ones."""
-        view = view_of(self._bucket, self._run.snapshot)
-        page = await self._catalog.list_changed(
-            view, prefix=self._run.prefix, after=after, limit=PAGE_KEYS
-        )
-        histories = await asyncio.gather(*(self._history(ObjectKey(row[0])) for row in page.rows))
-        return histories, page.next_after is None
+        run, view = self._run, view_of(self._bucket, self._run.snapshot)
+        if run.keys:
+            keys = [key for key in run.keys if key > after]
+            is_last = len(keys) <= PAGE_KEYS
+            del keys[PAGE_KEYS:]
+        else:
+            page = await self._catalog.list_changed(
+                view, prefix=run.prefix, after=after, limit=PAGE_KEYS
+            )
+            keys, is_last = [row[0] for row in page.rows], page.next_after is None
+        return await asyncio.gather(*(self._history(ObjectKey(key)) for key in keys)), is_last
 
     async def _history(self, key: ObjectKey) -> KeyHistory:
         run = self._run

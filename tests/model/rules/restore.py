@@ -105,11 +105,14 @@ class Restore(Machine):
         position=picks,
         prefix=st.sampled_from(["", "", "docs/"]),
         allow_incomplete=st.booleans(),
+        is_one_key=st.sampled_from([False, False, True]),
     )
-    def restore(self, actor, position, prefix, allow_incomplete):
+    def restore(self, actor, position, prefix, allow_incomplete, is_one_key=False):
         at, then = pick(self._moments[::-1], position)
         is_covered = self.window_ms and at >= self.covered_from()
         request = {"at": iso_time(at), "prefix": prefix, "allow_incomplete": allow_incomplete}
+        if is_one_key and then:
+            request |= {"prefix": "", "key": pick(list(then), position).key}
         self.check_restore(actor, then, is_covered, **request)
 
     @precondition(lambda self: self._deleted())
@@ -138,9 +141,13 @@ class Restore(Machine):
 
     def check_restore(self, actor, then, is_covered, **request):
         """`then` has the versions to restore. `is_covered` means that the store keeps all that the restore needs or replaces."""
-        prefix = request["prefix"]
-        target = {one.key: self.last_state(one) for one in then if one.key.startswith(prefix)}
-        before = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
+        prefix, key = request["prefix"], request.get("key")
+
+        def covers(one):
+            return one.key == key if key else one.key.startswith(prefix)
+
+        target = {one.key: self.last_state(one) for one in then if covers(one)}
+        before = {one.key: one for one in self.bucket.visible() if covers(one)}
         must_succeed = is_covered and self._is_permitted(actor, before, target)
 
         dry_run = self.run_restore(actor, dry_run=True, **request)
@@ -148,9 +155,11 @@ class Restore(Machine):
         run = self.run_restore(actor, **request)
         finding = f"the dry run reports {dry_run}, the restore {run}"
         require(summary(dry_run) == summary(run), DRY_RUN, finding)
+        changed = {one["key"] for one in run.get("changes", ())}
+        require(not key or changed <= {key}, NO_LOSS, f"a restore of {key} changes {changed}")
         self._follow_restore(actor, run.get("changes", ()))
 
-        after = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
+        after = {one.key: one for one in self.bucket.visible() if covers(one)}
         is_success = run.get("state") == "done" and not run["failures"]
         self.campaign.outcomes["restore", is_success] += 1
         finding = f"ordinary requests could do this, but the restore reports {run}"

@@ -55,9 +55,9 @@ export function Restores({ bucket }) {
 
 /** @param {{restore: Api.Restore, changed: () => unknown}} props */
 function RestoreRow({ restore, changed }) {
-  const { bucket, prefix, at, started, requester, state, exact, snapshot, undo_snapshot: undoSnapshot } = restore;
+  const { bucket, prefix, key, at, started, requester, state, exact, snapshot, undo_snapshot: undoSnapshot } = restore;
   const before = snapshot ? undoSnapshot && { snapshot: undoSnapshot } : { at: started, allow_incomplete: !exact };
-  const undo = () => reportFailure(reviewRestore({ bucket, prefix, ...before }, changed));
+  const undo = () => reportFailure(reviewRestore({ bucket, ...(key ? { key } : { prefix }), ...before }, changed));
   const rows = [
     [t("pitr.time"), formatFullTime(new Date(at))],
     [t("snapshot.id"), snapshot ?? ""],

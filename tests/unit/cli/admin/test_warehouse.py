@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 
 import anyio
@@ -17,6 +18,7 @@ from objstore.iceberg.client_settings import client_settings
 from tests.http.conftest import open_web
 from tests.kit.clients.iam import ROOT
 from tests.kit.clients.iceberg import IcebergClient, appending, table_path
+from tests.kit.clients.manifests import manifest_list
 from tests.kit.clients.restore import RestoreClient
 
 
@@ -44,6 +46,30 @@ def test_a_warehouse_is_created_shown_and_disabled(command, name, http_server):
     missing = command(f"warehouse show {name}")
     assert (missing.return_value, missing.stderr.partition(":")[0]) == (1, "NoSuchWarehouse")
     assert command("warehouse add Not/Valid").return_value == 1
+
+
+def test_a_derived_key_stays_with_a_warning_until_it_is_replaced(command, name, http_server):
+    def add(options=""):
+        result = command(f"warehouse add {name} --json {options}")
+        user = json.loads(result.stdout)["user"]
+        return user["access_key"], user["secret_key"], result.stderr
+
+    def derived(access_key):
+        root, salt = http_server.secret_key.encode(), f"objstore derived secret {access_key}"
+        return hashlib.pbkdf2_hmac("sha256", root, salt.encode(), 200_000, 20).hex()
+
+    user, first, old = f"iceberg-{name}", add(), "AKIA" + "A" * 16
+    assert (add(), first[2]) == (first, "")
+    assert first[1] != derived(first[0])
+    command(f"key remove {user} {first[0]}")
+    command(f"key add {user} --access-key {old} --secret-key {derived(old)}")
+    *keys, warning = add()
+    assert (keys, f"key remove {user} {old}" in warning) == ([old, derived(old)], True)
+    assert command(f"warehouse show {name}").stderr == warning
+    new = add("--new-key")
+    assert (new[0] != old, new[2], add()) == (True, warning, new)
+    command(f"key remove {user} {old}")
+    assert add() == (*new[:2], "")
 
 
 def test_a_settings_file_is_private_and_loses_no_secret(command, name, tmp_path):
@@ -116,6 +142,7 @@ def test_a_rollback_and_its_printed_undo_on_a_stopped_store(command, tmp_path, m
             first = (await client.create("db.t"))["metadata-location"]
             await RestoreClient(web).snapshot("good")
             await client.commit("db.t", appending(1))
+            await RestoreClient(web).ok("PUT", "snap-1.avro", manifest_list())
             await RestoreClient(web).ok("DELETE", first.removeprefix("s3://box/"))
             return first, (await client.ok("GET", table_path("db.t")))["metadata-location"]
 
@@ -123,7 +150,7 @@ def test_a_rollback_and_its_printed_undo_on_a_stopped_store(command, tmp_path, m
     done = command("warehouse rollback box db.t --snapshot good", data=data)
     assert (done.return_value, f"After:  db.t at {first}" in done.stdout) == (0, True), done.output
     undo = done.stdout.splitlines()[-1].partition("objstore-node ")[2]
-    assert f'"metadata_location": "{second}"' in command(f"{undo} --json", data=data).stdout
+    assert f'"metadata_location": "{second}"' in CliRunner().invoke(cli, f"{undo} --json").stdout
 
 
 def test_a_backup_holds_the_catalog_with_its_files(command, tmp_path, monkeypatch):
