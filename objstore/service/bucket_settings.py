@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import FeedSettings
 from objstore.model.errors import OperationAborted, Unavailable
 from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Instant
@@ -59,6 +60,18 @@ class SettingsPropagation:
                 await self._record_success(bucket, settings.revision)
                 return
         raise OperationAborted(bucket_name=bucket.name)
+
+    async def start_feed(self, bucket: BucketRecord, feed: FeedSettings, now: Instant) -> None:
+        """Enable the change log ahead of the control store, which takes several commits, during which changes would go unlogged.
+
+        The caller then saves the feed, which gives the record these very settings. If another change takes the revision
+        instead, `propagate` moves past it.
+        """
+        if not bucket.has_pending_settings:
+            settings = await self._settings(bucket)
+            ahead = replace(settings, revision=settings.revision + 1, feed=feed)
+            with suppress(OperationAborted):
+                await self._registry.apply_settings(bucket, ahead, now, may_purge=False)
 
     async def _settings(self, bucket: BucketRecord) -> BucketSettings:
         """Return the settings of exactly one revision: that of the record, or a later one if its items are gone."""

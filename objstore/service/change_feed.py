@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from heapq import merge
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
+from weakref import WeakValueDictionary
 
 import msgspec
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
-from objstore.model.changes import Change, FeedSettings
+from objstore.model.changes import FROM_END, Change, FeedSettings
 from objstore.model.errors import InvalidArgument, InvalidBucketState
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord
+from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.change_feed import CHANGE_FEED
 from objstore.service.change_log import log_ends
 from objstore.service.configurations import ConfigurationService
 from objstore.service.registry import BucketRegistry
+from objstore.tasks import gather
 
 __all__ = ["ChangeFeed", "FeedPage", "decode_token"]
 
@@ -88,7 +92,7 @@ class ChangeFeed:
         self._registry = registry
         self._configurations = configurations
         self._clock = clock
-        self._changing = asyncio.Lock()
+        self._changing: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self.is_draining = False
         self.is_read_only = False
         """Set on a stopped store, where a reader neither enables nor renews a temporary feed."""
@@ -106,6 +110,8 @@ class ChangeFeed:
         """
         parsed = decode_token(token) if token else None
         if not self.is_read_only:
+            if parsed is None:
+                return FeedPage((), await self.start(bucket))
             await self._keep_enabled(bucket)
         elif await self.settings(bucket) is None:
             raise InvalidBucketState(
@@ -127,6 +133,12 @@ class ChangeFeed:
                 return page
             poll_s = min(poll_s * 1.25, _POLL_S_MAX)
 
+    async def start(self, bucket: BucketRecord) -> str:
+        """Enable the feed, and return a token for the time of the call, which includes the changes made meanwhile."""
+        steps: list[Awaitable[Any]] = [log_ends(self._catalog, bucket), self._keep_enabled(bucket)]
+        ends, _ = await gather(steps, cancel_on_error=False)
+        return await self._present(bucket, {page.partition: page.end for page in ends})
+
     async def settings(self, bucket: BucketRecord) -> FeedSettings | None:
         """Return the feed's settings, or None if it is disabled."""
         return await self._configurations.read(await self._latest(bucket), CHANGE_FEED)
@@ -136,9 +148,11 @@ class ChangeFeed:
 
     async def end_if_over(self, bucket: BucketRecord) -> None:
         """Disable a temporary feed that no reader has renewed."""
-        async with self._changing:
+        async with self._changing.setdefault(bucket.bucket_id, asyncio.Lock()):
             settings = await self.settings(bucket)
-            if settings is not None and 0 < settings.until < self._clock.now():
+            if settings is None:  # Only the partitions have it. A new revision replaces theirs.
+                await self.configure(bucket, settings := FeedSettings(_TEMPORARY_S, Instant(1)))
+            if 0 < settings.until < self._clock.now():
                 await self.configure(bucket, None)
 
     async def _keep_enabled(self, bucket: BucketRecord) -> None:
@@ -149,21 +163,27 @@ class ChangeFeed:
             return settings is None or 0 < settings.until < self._clock.now() + span
 
         if await is_due():
-            async with self._changing:
+            async with self._changing.setdefault(bucket.bucket_id, asyncio.Lock()):
                 if await is_due():
-                    until = Instant(self._clock.now() + 2 * span)
-                    await self.configure(bucket, FeedSettings(_TEMPORARY_S, until))
+                    now, latest = self._clock.now(), await self._latest(bucket)
+                    feed = FeedSettings(_TEMPORARY_S, Instant(now + 2 * span))
+                    if LOGGED.isdisjoint(dict(latest.configurations)):
+                        await self._configurations.settings.start_feed(latest, feed, now)
+                    await self.configure(bucket, feed)
 
     async def _latest(self, bucket: BucketRecord) -> BucketRecord:
         found = await self._registry.find(bucket.name)
         return found if found is not None and found.bucket_id == bucket.bucket_id else bucket
 
-    async def _present(self, bucket: BucketRecord) -> str:
-        """Return a token for the end of the log, once every partition has the feed's settings."""
+    async def _present(self, bucket: BucketRecord, at: Mapping[PartitionId, int] = {}) -> str:
+        """Return a token for the positions `at` or else the end of the log, once every partition has the feed's settings."""
         await self._configurations.settle(await self._latest(bucket), self._clock.now())
-        ends = {page.partition: page for page in await log_ends(self._catalog, bucket)}
-        pages = [ends[partition] for partition in partitions_of(bucket.bucket_id, bucket.spread)]
-        return _encode(bucket, [(page.end, page.marks[0]) for page in pages])
+        partitions = partitions_of(bucket.bucket_id, bucket.spread)
+        after = {partition: at.get(partition, FROM_END) for partition in partitions}
+        pages = {page.partition: page for page in await self._catalog.changes(bucket, after, 0)}
+        # A position that was trimmed meanwhile has no fingerprint, and gets a gap.
+        marks = [(at.get(p, pages[p].end), next(iter(pages[p].marks), 0)) for p in partitions]
+        return _encode(bucket, marks)
 
     async def _page(
         self, bucket: BucketRecord, start: Sequence[tuple[int, int]], limit: int

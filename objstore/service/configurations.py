@@ -51,7 +51,7 @@ class ConfigurationService:
         self._ids = ids
         self._features = FeatureGate(control)
         self._items = ConfigurationItems(registry, control)
-        self._settings = SettingsPropagation(registry, control)
+        self.settings = SettingsPropagation(registry, control)
 
     async def get_bucket_configuration(self, call: Call, request: Configuration) -> object:
         """Return the value, or None if it is not set. A setting is reported only once every partition enforces it."""
@@ -65,7 +65,7 @@ class ConfigurationService:
     async def settle(self, bucket: BucketRecord, now: Instant) -> None:
         """Return when every partition has the settings of the record."""
         if bucket.has_pending_settings:
-            await self._settings.propagate(bucket, now)
+            await self.settings.propagate(bucket, now)
 
     async def set_bucket_configuration(self, call: Call, request: Configuration) -> None:
         await self.write(call.bucket, request.kind, request.value, call.now)
@@ -104,7 +104,7 @@ class ConfigurationService:
         if not kind.field:
             changed = await self._write_item(bucket, kind, value)
             if kind.reaches_catalog and changed.has_pending_settings:
-                await self._settings.propagate(changed, now)
+                await self.settings.propagate(changed, now)
             return
         stored: object = _FIELD_DEFAULTS[kind.field]
         if value is not None:

@@ -23,6 +23,7 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.grants import notification_denial
 from objstore.service.ports import Call, SetConfiguration
 from objstore.service.targets import TargetRegistry
+from objstore.service.writes.path import WritePath
 
 __all__ = ["EventStream", "NotificationService"]
 
@@ -59,15 +60,20 @@ class NotificationService:
     """Adds validation to the generic handlers of the notification configuration, and serves listeners."""
 
     def __init__(
-        self, configurations: ConfigurationService, targets: TargetRegistry, feed: ChangeFeed
+        self,
+        configurations: ConfigurationService,
+        targets: TargetRegistry,
+        feed: ChangeFeed,
+        writes: WritePath,
     ) -> None:
+        self._writes = writes
         self._configurations = configurations
         self._targets = targets
         self._feed = feed
 
     async def listen_bucket_notification(self, call: Call, rule: NotificationRule) -> EventStream:
-        page = await self._feed.read(call.bucket, "", limit=1, wait_s=0)
-        return EventStream(self._feed, call.bucket, rule, page.token)
+        with self._writes.holding_back(call.bucket):
+            return EventStream(self._feed, call.bucket, rule, await self._feed.start(call.bucket))
 
     def validating(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it validates new destinations first."""

@@ -261,14 +261,15 @@ class Call(msgspec.Struct, frozen=True):
     report_entry: Callable[[ObjstoreError], None] = lambda _error: None
     """Logs the error of one entry of a batch, whose request succeeds."""
 
-    def actor(self) -> Actor | None:
+    def actor(self, *, is_logged: bool = False) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""
         for name, _ in self.bucket.configurations:
-            if name in LOGGED:
-                at = self.now if self.clock is None else self.clock.now()
-                cause = _CAUSES.get(self.operation)
-                return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
-        return None
+            is_logged = is_logged or name in LOGGED
+        if not is_logged:
+            return None
+        at = self.now if self.clock is None else self.clock.now()
+        cause = _CAUSES.get(self.operation)
+        return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
 
 
 Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]

@@ -167,10 +167,15 @@ class BucketRegistry:
         return True
 
     async def apply_settings(
-        self, record: BucketRecord, settings: BucketSettings, now: Instant
+        self,
+        record: BucketRecord,
+        settings: BucketSettings,
+        now: Instant,
+        *,
+        may_purge: bool = True,
     ) -> None:
         """Submit `ApplySettings` to every partition of a bucket."""
-        if settings.replication is None or not settings.replication.has_deletes:
+        if may_purge and (settings.replication is None or not settings.replication.has_deletes):
             await self._purge_tombstones(record, settings.revision, now)
         await self._catalog.submit_all(
             record, ApplySettings, op_id=self._ids.op(), at=now, settings=settings

@@ -10,6 +10,7 @@ import socket
 import ssl
 import sys
 from contextlib import asynccontextmanager
+from functools import partial
 from urllib.parse import quote, unquote_plus
 
 import pytest
@@ -17,11 +18,12 @@ from structlog.testing import capture_logs
 
 from objstore.admin import targets
 from objstore.jobs import change_consumer, change_log
+from objstore.model.errors import DriveUnavailable
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
-from objstore.service import notifications
+from objstore.service import change_feed, notifications
 from objstore.testing.events import EventReceiver
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.certificates import make_certificates
@@ -460,6 +462,65 @@ def test_missing_client_library_is_named(run, receiver, monkeypatch):
         _, added = await add(web, receiver.url.replace("http", "nats"), kind="nats", subject="t")
         assert "pip install 'objstore[nats]'" in added["error"]
 
+    run(story)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_listener_gets_the_changes_that_follow_its_request_at_once(run, count):
+    """The first round enables the feed, and the second finds it enabled."""
+    query = (("events", CREATED), ("events", REMOVED))
+
+    async def story(web):
+        for _ in range(2):
+            await put(web, "/box/earlier")
+            await put(web, "/box/deleted")
+            received = [[] for _ in range(count)]
+            async with asyncio.TaskGroup() as tasks:
+                listeners = [
+                    tasks.create_task(
+                        web.send(web.signed("GET", "/box", query), send=partial(collect, events))
+                    )
+                    for events in received
+                ]
+                copy = (("x-amz-copy-source", "/box/earlier"),)
+                tasks.create_task(web.ask("DELETE", "/box/deleted"))
+                tasks.create_task(web.ask("PUT", "/box/copy", (), copy))
+                tasks.create_task(put(web, "/box/new"))
+                await until(lambda: all(len(events) >= 3 for events in received))  # noqa: B023 - awaited here
+                for listener in listeners:
+                    listener.cancel()
+            for events in received:
+                assert sorted(events) == [
+                    ("s3:ObjectCreated:Copy", "copy"),
+                    ("s3:ObjectCreated:Put", "new"),
+                    ("s3:ObjectRemoved:Delete", "deleted"),
+                ]
+
+    async def collect(events, message):
+        for line in message.get("body", b"").splitlines():
+            records = json.loads(line)["Records"] or ()
+            events += [(one["eventName"], one["s3"]["object"]["key"]) for one in records]
+        await asyncio.sleep(0.005)
+
+    run(story)
+
+
+def test_feed_that_only_the_catalog_has_ends(run, monkeypatch):
+    async def unavailable(*_):
+        raise DriveUnavailable("the control store does not respond")
+
+    async def story(web):
+        with monkeypatch.context() as patch:
+            patch.setattr(change_feed, "_TEMPORARY_S", 0)
+            patch.setattr(change_feed.ChangeFeed, "configure", unavailable)
+            assert (await web.ask("GET", "/box", (("events", CREATED),))).status == 503
+            assert await logs(web)
+        await until(partial(logs, web), accept=lambda found: not found)
+
+    async def logs(web):
+        return await web.node.catalog.change_logs()
+
+    monkeypatch.setattr(change_log, "_ACTIVE_POLL_S", 0.05)
     run(story)
 
 

@@ -98,12 +98,12 @@ class Services:
         self.targets, self.hash_pool = targets, hash_pool
         self.configurations = ConfigurationService(registry, control, ids)
         self.feed = ChangeFeed(catalog, registry, self.configurations, clock)
-        self.notifications = NotificationService(self.configurations, targets, self.feed)
         self.data_keys = data_keys = DataKeys(keys, self.configurations, metrics)
         self.applied_encryption = AppliedEncryption(catalog, data_keys)
         merge_rules = MergeRules(catalog, self.configurations, trusted_time, ids)
         locks = LockedBuckets(ids, trusted_time, metrics)
         writes = WritePath(catalog, quotas, locks, merge_rules, clock)
+        self.notifications = NotificationService(self.configurations, targets, self.feed, writes)
         self._locks = ObjectLockService(
             registry,
             catalog,

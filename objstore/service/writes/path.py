@@ -10,7 +10,9 @@ The partition then enforces conditions, quota, object lock and default encryptio
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from msgspec.structs import asdict, replace
@@ -38,7 +40,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.model.errors import AccessDenied, QuotaExceeded, check
 from objstore.model.instant import Clock, Instant
-from objstore.model.names import ObjectKey
+from objstore.model.names import BucketId, ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.model.warehouse import is_reserved
 from objstore.s3.configurations.object_lock import has_object_lock
@@ -49,6 +51,7 @@ from objstore.service.quota import explained
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.validation import validate
+from objstore.tasks import wait_for_event
 
 __all__ = ["CLIENT_COMMANDS", "WritePath"]
 
@@ -78,6 +81,7 @@ CLIENT_COMMANDS: Final[dict[type[Command], tuple[str, ...]]] = {
 }
 """The caller must have been authorized for an operation with one of these actions, on the command's key."""
 
+_HOLD_S: Final = 2.0
 _PROTECTING: Final = (AbortUpload, SetRetention, SetLegalHold, RewrapKey)
 """The commands that clients may send for a reserved object."""
 
@@ -98,6 +102,17 @@ class WritePath:
         self._locks = locks
         self._merges = merges
         self._clock = clock
+        self._holds: dict[asyncio.Event, BucketId] = {}
+
+    @contextmanager
+    def holding_back(self, bucket: BucketRecord) -> Iterator[None]:
+        """Delay this process's writes to a bucket while a listener takes its position in the change log, so none overtakes it."""
+        self._holds[released := asyncio.Event()] = bucket.bucket_id
+        try:
+            yield
+        finally:
+            del self._holds[released]
+            released.set()
 
     async def commit(
         self, call: Call, command: Command, of_source: Permission | None = None
@@ -106,6 +121,10 @@ class WritePath:
 
         A rename also needs `of_source`, the authorization to delete its source.
         """
+        if self._holds and (holds := [e for e, b in self._holds.items() if b == command.bucket_id]):
+            await wait_for_event(holds[-1], _HOLD_S)
+            if getattr(command, "actor", True) is None:
+                command = replace(command, actor=call.actor(is_logged=True))
         if call.restores is not None and isinstance(command, PutVersion):
             command = RestoreVersion(**asdict(command), source=call.restores)
         actions, keys = CLIENT_COMMANDS[type(command)], command.object_keys()
