@@ -37,7 +37,6 @@ from objstore.model.plural import counted
 from objstore.model.restore_window import KEPT, RETIRED
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
-from objstore.service.pitr.window import has_window
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 
@@ -187,10 +186,8 @@ class RewrapJob(Job):
             bucket, prefix=prefix, delimiter=b"", after=(at.key, version_id), limit=PAGE_ITEMS
         )
         entries = [_Entry(ObjectKey(row[0]), VersionId(row[8])) for row in versions.rows]
-        if versions.next_marker is None and not prefix and has_window(bucket):
-            return entries, replace(at, key=RETIRED, marker=None)
-        if versions.next_marker is None and prefix != KEPT and bucket.has_snapshots:
-            # A window that was turned off may still be passing versions to the snapshots.
+        if versions.next_marker is None and prefix != KEPT:
+            # A bucket can get its first snapshot or a restore window while this page is processed.
             return entries, replace(at, key=KEPT if prefix else RETIRED, marker=None)
         if versions.next_marker is None:
             return entries, Position(at.bucket)

@@ -63,8 +63,12 @@ async def link_extents(
     *,
     is_reduced: bool,
     part: int | None = None,
+    unverified: Sequence[Extent] = (),
 ) -> list[Extent] | None:
-    """Return durable extents with the same bytes, or None if they must be copied. `part` replaces their part number."""
+    """Return durable extents with the same bytes, or None if they must be copied. `part` replaces their part number.
+
+    Every shard of the `unverified` extents is read on its drive first, and must be intact.
+    """
     version, lives = data.locations.version, data.lives()
     if not await can_link(data, extents, is_reduced=is_reduced):
         return None
@@ -79,6 +83,15 @@ async def link_extents(
         for extent in extents
     ]
     try:
+        for extent in map(_with_late_shards, unverified):
+            for block in range(extent.blocks_count):
+                places = zip(
+                    located(data.locations, extent, block), shard_ids(extent, block), strict=True
+                )
+                async with asyncio.timeout(_BATCH_S):
+                    await gather(
+                        [data.drives[drive or DriveId("")].verify(shard) for drive, shard in places]
+                    )
         for batch in _batches(data, extents, linked):
             async with asyncio.timeout(_BATCH_S):
                 errors = await gather(_link_on(data, *entry) for entry in batch.items())
@@ -86,7 +99,7 @@ async def link_extents(
                 raise error
         if data.locations.version != version or not lives.items() <= data.lives().items():
             raise DriveUnavailable("the ring or a drive changed")
-    except (ObjstoreError, TimeoutError) as error:
+    except (ObjstoreError, TimeoutError, KeyError) as error:
         _log.info("link_failed", cause=str(error) or "a drive did not respond in time")
         await remove_links(data, linked)
         return None

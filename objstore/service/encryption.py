@@ -126,7 +126,7 @@ class DataKeys:
         return DataKey(secret, encryption)
 
     async def rewrapped(self, encryption: Encryption | None) -> Encryption | None:
-        """Wrap a data key under the current version of its master key. A renamed object could otherwise evade the rewrap job."""
+        """Wrap a data key under the current version of its master key, so that no rename or restore evades the rewrap job."""
         if encryption is None or encryption.mode is EncryptionMode.CUSTOMER:
             return encryption
         wrapped = await self._keys.rewrap(encryption.key, encryption.key.key_id, encryption.context)

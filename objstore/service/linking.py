@@ -125,7 +125,10 @@ class Linker:
         may_link = await self._verify_suspects(extents)
         lives, linked = data.lives(), None
         if may_link and await self.is_enabled():
-            linked = await link_extents(data, extents, new_id, is_reduced=is_reduced, part=part)
+            unverified = await self._lost.unverified(extents)
+            linked = await link_extents(
+                data, extents, new_id, is_reduced=is_reduced, part=part, unverified=unverified
+            )
         if linked is None and not may_copy:
             yield None
             return

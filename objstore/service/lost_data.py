@@ -2,6 +2,9 @@
 
 A mark is only a suspicion. It makes copies read the data instead of linking it, and makes the coordinator search the catalog for
 all names of the data (`objstore.integrity.scrub.search`). Only that search removes a mark.
+
+During a scrub pass, one more item makes gateways verify data before they link it a second time. Otherwise repeated renames could
+keep it behind the position of every walk.
 """
 
 from __future__ import annotations
@@ -14,10 +17,11 @@ from typing import Final
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.errors import ObjstoreError
-from objstore.model.names import DataId, origin_of
+from objstore.model.instant import Instant
+from objstore.model.names import DataId, origin_of, stamp_of
 from objstore.model.objects import Extent
 
-__all__ = ["LISTED", "NEW", "LostData", "mark_key"]
+__all__ = ["LISTED", "NEW", "LostData", "is_linked_since", "mark_key"]
 
 MARKS_MAX: Final = 10_000
 NEW: Final = b"new"
@@ -26,12 +30,21 @@ LISTED: Final = b"listed"
 _STALE: Final = b"stale"
 """The names were listed, but the data may be gone or readable by now."""
 _PREFIX: Final = "scrub/lost/"
+_GUARD: Final = "scrub/links"
+_SKEW_MS: Final = 60_000
+"""Covers the differences between clocks, and the time from the start of a request to its commit."""
 _SAVE_S: Final = 1.0
 """How long a failed read waits for the control store before it returns its error."""
 
 
 def mark_key(data_id: bytes) -> str:
     return _PREFIX + origin_of(DataId(data_id), 0)[0].hex()
+
+
+def is_linked_since(extent: Extent, started: int) -> bool:
+    """Return whether an extent may be a name that older data has got since a scrub pass started."""
+    name, origin = extent.data_id, origin_of(extent.data_id, 0)[0]
+    return name != origin and stamp_of(origin) - _SKEW_MS <= started <= stamp_of(name) + _SKEW_MS
 
 
 class LostData:
@@ -43,11 +56,26 @@ class LostData:
         self._unsaved: set[str] = set()
         """Marks that the control store did not accept. They still protect the copies of this process."""
 
-    async def marks(self) -> Mapping[str, Item]:
+    async def marks(self, prefix: str = _PREFIX) -> Mapping[str, Item]:
         cached = self._cache.entries()
-        if _PREFIX not in cached:
-            cached[_PREFIX] = {item.key: item for item in await self._control.list(_PREFIX)}
-        return cached[_PREFIX]
+        if prefix not in cached:
+            cached[prefix] = {item.key: item for item in await self._control.list(prefix)}
+        return cached[prefix]
+
+    async def guard_links(self, guard: tuple[Instant, int] | None) -> None:
+        """Publish the start of a pass and the largest size that gateways verify, or the end of the pass."""
+        if guard is not None:
+            await self._control.put(_GUARD, b"%d %d" % guard)
+        elif await self.marks(_GUARD):
+            await self._control.delete(_GUARD)
+
+    async def unverified(self, extents: Sequence[Extent]) -> Sequence[Extent]:
+        """Return the extents whose shards must be verified before they are linked."""
+        for item in (await self.marks(_GUARD)).values():
+            started, bytes_max = map(int, item.value.split())
+            if sum(extent.size for extent in extents) <= bytes_max:
+                return [extent for extent in extents if is_linked_since(extent, started)]
+        return ()
 
     async def suspects(self, extents: Sequence[Extent]) -> Sequence[Extent]:
         """Return the extents that may be unreadable. If there is no room for further marks, those are all."""

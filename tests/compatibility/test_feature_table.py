@@ -51,6 +51,7 @@ SAFE_TO_DROP = {
     "LateWriteWindow.walk",
     "LateWriteWindow.walk_started",
     "PassRecord.file_position",
+    "PassRecord.cursor",
 }
 """Stored fields that are written at any level, although an older node drops them."""
 

@@ -511,14 +511,15 @@ def test_feed_that_only_the_catalog_has_ends(run, monkeypatch):
 
     async def story(web):
         with monkeypatch.context() as patch:
-            patch.setattr(change_feed, "_TEMPORARY_S", 0)
             patch.setattr(change_feed.ChangeFeed, "configure", unavailable)
             assert (await web.ask("GET", "/box", (("events", CREATED),))).status == 503
             assert await logs(web)
+        web.clock.at += 3 * 3_600_000
         await until(partial(logs, web), accept=lambda found: not found)
 
     async def logs(web):
-        return await web.node.catalog.change_logs()
+        (job,) = (job for job in web.node.jobs if job.name == "changes")
+        return await job.status()
 
     monkeypatch.setattr(change_log, "_ACTIVE_POLL_S", 0.05)
     run(story)

@@ -308,6 +308,42 @@ def test_key_rotation_rewraps_retired_versions(store, monkeypatch, keeper):
     store[0](story)
 
 
+@each_keeper
+@pytest.mark.parametrize("event", ["restore", "retire"])
+def test_no_version_moves_behind_the_rewrap(store, monkeypatch, keeper, event):
+    """The job has listed the bucket's live versions when they are restored, or move to a new window or snapshot."""
+    monkeypatch.setattr(rewrap.RewrapJob, "interval_s", 0.01)
+    process, encrypted = rewrap.RewrapJob._process, {"x-amz-server-side-encryption": "AES256"}
+
+    async def story(client):
+        path = "/_/api/v1/master-keys"
+
+        async def move_first(job, run, bucket, entries):
+            if (run.position.in_versions and run.position.key) or run.position.is_bucket_done:
+                monkeypatch.setattr(rewrap.RewrapJob, "_process", process)
+                if event == "restore":
+                    await restore_to(client, at)
+                else:
+                    await (client.window(HOUR_S) if keeper == "window" else client.snapshot())
+                    await client.ok("DELETE", "live")
+            return await process(job, run, bucket, entries)
+
+        async def count_after(action):
+            async def status():
+                return json.loads((await client.web.ask("GET", path)).body)["rewrap"]
+
+            assert (await client.web.ask("POST", f"{path}/{action}")).status < 300
+            return (await until(status, accept=lambda run: run["ended"]))["rewrapped"]
+
+        at = await retire_old(client, encrypted, keeper) if event == "restore" else None
+        await client.ok("PUT", "live", b"data", encrypted)
+        monkeypatch.setattr(rewrap.RewrapJob, "_process", move_first)
+        assert await count_after("objstore-default/rotate") == (5 if event == "restore" else 1)
+        assert await count_after("rewrap") == 0
+
+    store[0](story)
+
+
 def test_the_test_kit_removes_a_bucket_with_a_window(server, s3):
     with server.bucket() as name, OwnClient(server) as client:
         body = json.dumps({"bucket": name, "seconds": HOUR_S}).encode()

@@ -118,6 +118,7 @@ def heal_shared_data(campaign):
         machine.retire_drive(0)
     machine.add_drive()
     machine.replace_drive(1)
+    machine.move_damage_during_scrub("logs/a", "docs/a")
 
 
 def test_requests_and_operations(campaign, shape):

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -59,6 +60,16 @@ class Subject(Struct, frozen=True, kw_only=True, omit_defaults=True):
     version_id: str = ""
     upload_id: str = ""
     part: int = 0
+
+    @classmethod
+    def of(cls, reference: Reference) -> Subject:
+        return cls(
+            bucket_id=reference.bucket_id or b"",
+            key=reference.key,
+            version_id=reference.version_id or "",
+            upload_id=reference.upload_id or "",
+            part=reference.extent.part if reference.upload_id else 0,
+        )
 
 
 class SurveyRequest(Struct, frozen=True):

@@ -216,8 +216,9 @@ class ReplicaScrub:
                 self._record.lost_partitions.append(partition)
             if fault.hides_rows:
                 self._record.skip(f"some objects were not verified: {fault.cause}")
+            is_new = not self._report.is_counted(fault.subject, fault.cause)
             if await self._report.add(partition, fault.subject, fault.cause, row=fault.position):
-                self._record.found += 1
+                self._record.found += is_new
 
     async def _seal(self, survey: Survey, partition: PartitionId, position: RowPosition) -> bool:
         """Give all replicas the same sealed record, if each has a damaged one. Return whether they have it."""

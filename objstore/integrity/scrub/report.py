@@ -63,6 +63,11 @@ class Report:
         finding = self._known.get(finding_id(subject))
         return finding is not None and finding.data_id == extent.data_id
 
+    def is_counted(self, subject: Subject, cause: str = "") -> bool:
+        """Return whether this pass has already listed an object."""
+        finding = self._known.get(finding_id(subject, cause[:_CAUSE_CHARS_MAX]))
+        return finding is not None and finding.pass_number == self._record.number
+
     async def bucket(self, bucket_id: bytes) -> BucketRecord | None:
         """Return None if the bucket has been deleted."""
         if bucket_id and bucket_id not in self._buckets:

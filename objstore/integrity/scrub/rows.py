@@ -7,7 +7,7 @@ Each slice is one short read transaction, so a scan of any length does not hold 
     then the tables of the partition
 
 Parts come before the rows that own them, so that a damaged part can be named. A version that becomes current during the scan can
-move behind the position, and is then verified by the next pass.
+move behind the position, and is then verified by `catch_up`.
 """
 
 from __future__ import annotations

@@ -93,13 +93,7 @@ class Scrub:
             report = Report(self.parts, self.connect(), PassRecord(number, self.parts.clock.now()))
             await report.load()
             cached = self._loss_report = number, monotonic() + _LOSS_REPORT_S, report
-        subject = calls.Subject(
-            bucket_id=lost.bucket_id or b"",
-            key=lost.key,
-            version_id=lost.version_id or "",
-            upload_id=lost.upload_id or "",
-            part=lost.extent.part if lost.upload_id else 0,
-        )
+        subject = calls.Subject.of(lost)
         is_listed = await cached[2].add(partition, subject, cause, data_id=lost.extent.data_id)
         if cached[2].has_overflowed and not state.retry_after:
             # The alarm ends when the listed objects are gone, so a pass has to list the others.
@@ -196,6 +190,8 @@ class _Scrubber(Job):
 
             await ScrubPass(scrub.parts, scrub.connect(), state.current).run()
             await scrub.refresh()
+        elif state.current is None:
+            await scrub.parts.lost_data.guard_links(None)
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:

@@ -20,6 +20,8 @@ from objstore.integrity.scrub.pruning import current_extent
 from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
+from objstore.jobs.partition_walk import Slice
+from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
     Corrupt,
@@ -32,6 +34,7 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent
+from objstore.model.restore_window import KEPT, RETIRED, object_key_of
 from objstore.replication.coding import shard_bytes
 from objstore.storage import ShardId
 from objstore.storage.format import PREFIX_BYTES
@@ -108,18 +111,23 @@ class ShardScrub:
                     await self._report.note_intact(subject, extent)
                 return
             current = await self._current(partition, subject, extent)
+            is_gone = current is None or current.data_id != extent.data_id
+            if is_gone and (retired := await self._retired(partition, subject, extent)):
+                subject, current = Subject.of(retired), retired.extent
             if current is None:
                 return
-            if current == extent:
-                await self._repair(partition, subject, extent, faults)
+            if current != extent:
+                extent, faults = current, (await self._verify([current]))[current]
+            elif await self._repair(partition, subject, extent, faults):
                 return
-            extent, faults = current, (await self._verify([current]))[current]
         self._record.skip("an object was being moved while it was verified")
 
     async def _repair(
         self, partition: PartitionId, subject: Subject, extent: Extent, faults: _Faults
-    ) -> None:
+    ) -> bool:
+        """Return False if the record has changed meanwhile."""
         record, lost, lost_count = self._record, "", 0
+        is_counted = self._report.is_counted(subject) and self._report.is_listed(subject, extent)
         for block in faults.blocks():
             damaged = {s: e for s, e in faults.damaged.items() if s.shard_id.block == block}
             for shard, error in damaged.items():
@@ -132,7 +140,7 @@ class ShardScrub:
                 )
             except UnreadableData as error:
                 if await self._current(partition, subject, extent) != extent:
-                    return
+                    return False
                 first = next(iter(damaged.values()), error)
                 lost = lost or f"block {block}: {error.message} ({first.message})"
                 lost_count += len(damaged)
@@ -144,10 +152,23 @@ class ShardScrub:
             await self._throttle.step(extent.block_size // extent.scheme.k)
         if lost:
             cause = f"part {subject.part}, {lost}" if subject.upload_id else lost
-            if not await self._report.add(partition, subject, cause, data_id=extent.data_id):
+            is_listed = await self._report.add(partition, subject, cause, data_id=extent.data_id)
+            if is_counted or not is_listed:
                 record.found -= lost_count
         else:
             await self._report.note_intact(subject, extent)
+        return True
+
+    async def _retired(
+        self, partition: PartitionId, subject: Subject, extent: Extent
+    ) -> Reference | None:
+        """Return the hidden row in which a restore window or a snapshot keeps a version that was just removed."""
+        for prefix in (RETIRED, KEPT) if subject.key else ():
+            key = prefix + object_key_of(subject.key)
+            at = ReferencePosition(bucket_id=subject.bucket_id, key=key)
+            if found := await Slice(partition, at, at, ()).look_up(self._parts.catalog, extent):
+                return found
+        return None
 
     async def _confirm(self, extent: Extent, block: int, repaired: Sequence[ShardId]) -> None:
         """Read the repaired shards back from where the record now has them."""

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import Corrupt, OperationAborted
@@ -18,7 +19,16 @@ from objstore.model.names import DriveId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 
-__all__ = ["PassRecord", "Phase", "Result", "ScrubState", "change_state", "read_state"]
+__all__ = [
+    "Cursor",
+    "PassRecord",
+    "Phase",
+    "Result",
+    "ScrubState",
+    "Walk",
+    "change_state",
+    "read_state",
+]
 
 _KEY: Final = "scrub/state"
 _SKIPPED_MAX: Final = 20
@@ -27,6 +37,8 @@ _OBJECT_WEIGHT_BYTES: Final = 256 * 1024
 """For the progress estimate, an object costs as much time as reading this many bytes."""
 _RETRY_S: Final = 24 * 3600.0
 """The wait after an incomplete or cancelled pass, unless the interval is shorter."""
+_NO_CATCH_UP: Final = "an older release does not verify versioned and renamed objects for a pass that a newer one began"
+"""Stored as a skip of the current pass, and removed on reading. An older coordinator therefore ends the pass as incomplete."""
 
 Result: TypeAlias = Literal["running", "complete", "incomplete", "cancelled"]
 
@@ -43,6 +55,26 @@ class Phase(IntEnum):
     REPLACE = 3
     """Replace the catalog files that are still damaged."""
     DONE = 4
+
+
+class Walk(IntEnum):
+    """The walks of `catch_up`, in order."""
+
+    ROWS = 0
+    """Verify the rows of versioned buckets again, with their inline data."""
+    VERSIONS = 1
+    """Verify the shards of their versions, which the row scan has left out. The reference walk misses no version."""
+    LINKS = 2
+    """Verify the shards that got a new name during the pass. Gateways verify those that they link once more."""
+
+
+class Cursor(NamedTuple):
+    """A place in the walks: a bucket's name, the index of one of its partitions, and the encoded position in that."""
+
+    walk: int = 0
+    bucket: str = ""
+    share: int = 0
+    position: bytes = b""
 
 
 class PassRecord(Struct, array_like=True):
@@ -76,6 +108,7 @@ class PassRecord(Struct, array_like=True):
     """Partitions with a row that is damaged in every replica. They cannot be copied to a new replica."""
     file_position: tuple[DriveId, int] | None = None
     """The catalog file that is being read, and the offset of its next range."""
+    cursor: Cursor = Cursor()
 
     @property
     def percent(self) -> float:
@@ -172,11 +205,18 @@ async def change_state(control: ControlStore, change: Callable[[ScrubState], Non
     """Apply a change to the latest state and return the result. `change` runs again after a conflict."""
     while True:
         state, revision = await _read(control)
-        before = _CODEC.encode(state)
+        before = _encode(state)
         change(state)
-        value = _CODEC.encode(state)
+        value = _encode(state)
         if value == before or await control.put(_KEY, value, expected_revision=revision):
             return state
+
+
+def _encode(state: ScrubState) -> bytes:
+    record = state.current and replace(
+        state.current, skipped=[*state.current.skipped, _NO_CATCH_UP]
+    )
+    return _CODEC.encode(replace(state, current=record))
 
 
 async def _read(control: ControlStore) -> tuple[ScrubState, int]:
@@ -184,6 +224,9 @@ async def _read(control: ControlStore) -> tuple[ScrubState, int]:
     if item is None:
         return ScrubState(), 0
     try:
-        return _CODEC.decode(item.value), item.revision
+        state = _CODEC.decode(item.value)
     except Corrupt:
         return ScrubState(), item.revision  # Only the schedule and the position are lost.
+    if state.current is not None and _NO_CATCH_UP in state.current.skipped:
+        state.current.skipped.remove(_NO_CATCH_UP)
+    return state, item.revision

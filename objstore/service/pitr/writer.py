@@ -138,6 +138,7 @@ class RestoreWriter:
 
     async def copy(self, to: Destination, source: ObjectVersion) -> None:
         """The copy gets the bucket's default retention instead of the source's lock, as with CopyObject."""
+        source = replace(source, encryption=await self._keys.rewrapped(source.encryption))
         data_key = (
             None
             if source.encryption

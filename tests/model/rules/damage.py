@@ -10,7 +10,8 @@ from random import Random
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition
 
-from objstore.storage.format import PREFIX_BYTES
+from objstore.storage.format import PREFIX_BYTES, parse_name
+from objstore.storage.open_shards import verify_file
 from tests.kit.machines.corruptions import catalog_rows, damage_row, damage_shard, shard_files
 from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, put_object
@@ -150,6 +151,29 @@ class Damage(Backups, Snapshots, Locks):
             self._require_alarm()
         self._require_scrub(unrecoverable=[])
         self.read_again()
+
+    @precondition(is_redundant)
+    @step(at_most=1, key=keys, destination=keys)
+    def move_damage_during_scrub(self, key, destination):
+        """Copy an object with a damaged shard and delete it, while a pass is running. The pass must repair the copy."""
+        self.upload(ROOT, put_object, self.new_object(key, 3 * INLINE_BYTES))
+        self.compare()
+        source, directories = self.bucket.current(key), self.store.directories
+        if source not in with_full_redundancy(self) or key == destination:
+            return
+        self._require_scrub(unrecoverable=[])  # This also completes a write with late shards.
+        if data_id := self._row_of(source)[1].data_id:
+            damage_shard(shard_files(directories, f"{data_id}-")[0], "payload", Random(0))
+        self.root.admin("POST", "scrub", action="start", bucket=self.bucket.name)
+        self._copy(ROOT, source, destination, source.storage_class, source.encryption)
+        self.delete_key(ROOT, delete_object, key)
+        self.store.admin_command("scrub", "status", "--wait")
+        self.compare()
+        if (copy := self.bucket.current(destination)) and (
+            data_id := self._row_of(copy)[1].data_id
+        ):
+            for path in shard_files(directories, f"{data_id}-"):
+                verify_file(path, parse_name(path.name))
 
     def _try_to_spread(self, source, is_renamed):
         name = self.bucket.name
