@@ -10,6 +10,7 @@ from objstore.drives.directories import DataDirectories
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.startup import StartupError
 from objstore.observability.fatal import end_process
+from objstore.sqlite.overlay import overlaid
 
 __all__ = ["open_control"]
 
@@ -19,7 +20,7 @@ async def open_control(
 ) -> ReplicatedControlStore:
     """Open the replicated control store on the online directories. Raises `StartupError`."""
     paths = {
-        str(data_dir.drive_id): data_dir.directory / CONTROL_FILE_NAME
+        str(data_dir.drive_id): overlaid(data_dir.directory / CONTROL_FILE_NAME)
         for data_dir in directories.listed
         if data_dir.drive is not None
     }

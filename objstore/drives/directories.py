@@ -58,6 +58,7 @@ from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
+from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import Drive, DriveIdentity
 from objstore.storage.layout import (
     BOOTSTRAP_NAME,
@@ -317,6 +318,8 @@ class DataDirectories:
                     self._mark(data_dir, is_closed=True)
 
     def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:
+        if is_overlaid(data_dir.directory):
+            return
         if not same_directory(data_dir.directory, data_dir.device, data_dir.inode):
             raise FileNotFoundError(data_dir.path)  # It was unmounted a moment ago.
         if read_node(data_dir.directory, self.cluster_id) != self.node_id:
@@ -331,7 +334,7 @@ class DataDirectories:
         """
         for data_dir in self.listed:
             try:
-                if data_dir.drive is not None:
+                if data_dir.drive is not None and not is_overlaid(data_dir.directory):
                     remove_files(data_dir.directory, [BOOTSTRAP_NAME])
             except DriveUnavailable as error:
                 raise StartupError(f"{data_dir.directory} cannot be written: {error}") from error

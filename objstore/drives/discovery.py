@@ -36,6 +36,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.sqlite.file import forget_cached, open_reader
+from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
@@ -173,6 +174,8 @@ def _inspect(directory: Path, *, is_shared: bool) -> _Drive:
         copy = _copy_in(directory)
     except OSError as error:
         return _Drive(identity, str(error), None)
+    if is_overlaid(directory):
+        return _Drive(identity, "", copy)
     if is_read_only:
         return _Drive(
             identity,

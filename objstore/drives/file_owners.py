@@ -8,25 +8,33 @@ import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from stat import S_ISDIR
 from typing import Final
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
-from objstore.storage.layout import ORIGINS_NAME, QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
+from objstore.storage.layout import (
+    IDENTITY_NAME,
+    ORIGINS_NAME,
+    QUARANTINE_NAME,
+    SHARDS_NAME,
+    TMP_NAME,
+    TRASH_NAME,
+)
 from objstore.storage.trash import DATED_NAME
 
 __all__ = ["foreign_files", "foreign_files_error", "require_readable", "user_name"]
 
+_DATABASES: Final = [
+    name + end for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME) for end in ("", "-wal", "-shm")
+]
 _NAMES: Final = (
-    *(
-        f"{name}{end}"
-        for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
-        for end in ("", "-wal", "-shm")
-    ),
+    *_DATABASES,
     *(SHARDS_NAME, TMP_NAME, TRASH_NAME, f"{TRASH_NAME}/{DATED_NAME}", QUARANTINE_NAME),
     ORIGINS_NAME,
 )
+_READ_NAMES: Final = (*_DATABASES, IDENTITY_NAME, SHARDS_NAME)
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
@@ -38,12 +46,13 @@ def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
     return {directory: cause for directory, cause in found.items() if cause}
 
 
-def require_readable(directories: Sequence[Path]) -> None:
-    """Raise `StartupError` if the current user cannot read one of the data directories or the control store file in it."""
-    for directory in directories:
-        for path, how in ((directory, os.R_OK | os.X_OK), (directory / CONTROL_FILE_NAME, os.R_OK)):
-            if path.exists() and not _may(path, how):
-                owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
+def require_readable(directories: Sequence[Path], names: Sequence[str] = _READ_NAMES) -> None:
+    """Raise `StartupError` if the current user may not read a data directory or its main files. That is not damage."""
+    for path in (at / name for at in directories for name in ("", *names)):
+        with suppress(OSError):  # missing, or a failed disk
+            status = path.stat()
+            if not _may(path, os.R_OK | (os.X_OK if S_ISDIR(status.st_mode) else 0)):
+                owner, who = user_name(status.st_uid), user_name(os.geteuid())
                 raise StartupError(
                     f"{path} belongs to {owner}, and {who} may not read it",
                     next_step=f"run the command as {owner}, the user that runs the server",

@@ -18,6 +18,7 @@ from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.sqlite.ballast import BALLAST_BYTES
+from objstore.sqlite.overlay import overlaid
 
 __all__ = ["ReplicaStores"]
 
@@ -83,7 +84,7 @@ class ReplicaStores:
         under the same ID, so the drive monitor gives it a new ID and a new catalog. A file in a newer format, or one that fails
         to open for another reason, is left unchanged.
         """
-        path = data_dir.directory / CATALOG_FILE_NAME
+        path = overlaid(data_dir.directory / CATALOG_FILE_NAME)
         if data_dir.drive is None:
             return None
         if not is_new and not (path.exists() and path.stat().st_size):

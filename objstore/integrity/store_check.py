@@ -17,6 +17,8 @@ from typing import Final
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_records import DriveRecord, slot_of
+from objstore.drives.file_owners import require_readable
+from objstore.drives.read_only import read_files, require_unchanged
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
@@ -140,7 +142,11 @@ class StoreCheck:
 
 def check_store(directories: Sequence[Path]) -> StoreCheck:
     """Check all directories of a store. Blocks. Raises `StartupError` if no control store can be read."""
-    directories = list(dict.fromkeys(directories))
+    require_readable(directories)
+    return read_files(directories, lambda: _check(list(dict.fromkeys(directories))))
+
+
+def _check(directories: Sequence[Path]) -> StoreCheck:
     layout = read_layout(directories)
     if layout is None:
         raise StartupError(
@@ -182,6 +188,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
     extents.report_lost(losses.superseded_data)
     result.unreadable, result.superseded = losses.unreadable, losses.superseded
     result.snapshots = losses.snapshots
+    require_unchanged()
     return result
 
 

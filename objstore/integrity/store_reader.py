@@ -95,11 +95,10 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
 
     Raises `StartupError` if this user lacks permission to read a directory.
     """
+    require_readable(of_main_store(directories), [CONTROL_FILE_NAME])
     newest: tuple[int, int] = (-1, 0)
     found: StoreLayout | None = None
     for directory in of_main_store(directories):
-        with suppress(OSError):  # a failed disk
-            require_readable([directory])
         path = directory / CONTROL_FILE_NAME
         with (
             suppress(ObjstoreError, apsw.Error, OSError, ValueError, KeyError),

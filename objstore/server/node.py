@@ -16,7 +16,6 @@ import structlog
 from msgspec import Struct
 
 from objstore.api.app import NodeApp
-from objstore.cluster.control.overlay_store import OverlayControlStore
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -195,7 +194,8 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         "replica-copies", lambda: copies_notice(backend.replica_statistics().copy_problems)
     )
     if process.mode is not Mode.SERVER:
-        return await _offline_backend(backend, process.mode)
+        settings = await with_recorded_settings(backend.control, backend.settings)
+        return replace(backend, settings=settings)
     _check_block_size(backend)
     return backend
 
@@ -222,15 +222,6 @@ async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None
             if isinstance(job, _STATUS_JOBS):
                 await job.work()
         await scrub.refresh()
-
-
-async def _offline_backend(backend: Backend, mode: Mode) -> Backend:
-    """Apply the settings of the last server. For a reading command, keep all changes of the control store in memory."""
-    control = backend.control
-    if mode is Mode.OFFLINE_READ:
-        control = OverlayControlStore(control, await control.revision())
-    settings = await with_recorded_settings(control, backend.settings)
-    return replace(backend, control=control, settings=settings)
 
 
 async def _open_backend(process: Process, settings: Settings) -> Backend:

@@ -29,6 +29,7 @@ import apsw
 
 from objstore import machine
 from objstore.model.errors import InvariantError, UnknownFormat
+from objstore.sqlite.overlay import is_overlaid, overlaid, vfs_of
 
 __all__ = [
     "NO_SPACE",
@@ -94,7 +95,7 @@ def open_writer(
     forget_cached(path)
     _OPENED.add(path)
     connection = apsw.Connection(
-        str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENT_CACHE_SIZE
+        str(path), flags=flags, vfs=vfs or vfs_of(path), statementcachesize=STATEMENT_CACHE_SIZE
     )
     try:
         with FullErrorTranslator(connection):
@@ -177,7 +178,7 @@ def forget_cached(path: Path) -> None:
     descriptor of the file would drop SQLite's locks.
     """
     wal = path.with_name(f"{path.name}-wal")
-    if not wal.exists() or not wal.stat().st_size or _may_be_open(path):
+    if is_overlaid(path.parent) or not wal.exists() or not wal.stat().st_size or _may_be_open(path):
         return
     for file in (path, wal):
         with suppress(OSError):  # SQLite will report the same error
@@ -197,14 +198,16 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     index in private memory. If the WAL is missing and no inodes are free, the connection reads only the database file.
     """
     check_library()
+    path = overlaid(path)
     has_inodes = _has_inodes(path)
     is_shared = Path(f"{path}-shm").exists() or (has_inodes and _has_space(path))
     _OPENED.add(path)
     if has_inodes or Path(f"{path}-wal").exists():
-        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)
+        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs_of(path))
     else:
         flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
-        connection = apsw.Connection(f"{path.absolute().as_uri()}?immutable=1", flags=flags)
+        uri = f"{path.absolute().as_uri()}?immutable=1"
+        connection = apsw.Connection(uri, flags=flags, vfs=vfs_of(path))
     _stabilize_plans(connection)
     _set(
         connection,

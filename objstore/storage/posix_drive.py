@@ -14,10 +14,11 @@ import asyncio
 import fcntl
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from time import monotonic
+from time import monotonic, sleep
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -26,6 +27,7 @@ from objstore import tracing
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
+from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity, DriveUsage, NamePage, ShardLink, TrashReport
 from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
@@ -42,6 +44,7 @@ T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
 _HUNG_S: Final = 30.0
+_PROBE_WAIT_S: Final = 30.0
 _TRASH_STEP_FILES: Final = 1_000
 """The files of the trash that one call on a drive thread handles."""
 _IDLE_S: Final = 5.0
@@ -112,7 +115,10 @@ class PosixDrive:
         """
         directory = directory.absolute()
         identity = _identity_within(directory, cluster_id)
-        lock_fd = _lock(directory)
+        if is_overlaid(directory):  # This process only reads.
+            shards = _shards_of(directory, identity, settings, system)
+            return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
+        lock_fd = _lock(directory, fcntl.LOCK_EX)
         try:
             complete_drive(directory, system)
             shards = _shards_of(directory, identity, settings, system)
@@ -366,19 +372,19 @@ def _identity_within(directory: Path, cluster_id: str) -> DriveIdentity:
 def is_served(directory: Path) -> bool:
     """Return whether a server holds the lock on a data directory."""
     try:
-        os.close(_lock(directory))
+        os.close(_lock(directory, fcntl.LOCK_SH))
     except DriveUnavailable:
         return True
     return False
 
 
-def _lock(directory: Path) -> int:
+def _lock(directory: Path, kind: int) -> int:
     """Lock a directory's identity file and return the descriptor. Raises `DriveUnavailable`."""
     # Network filesystems need write access for an exclusive lock.
     for access in (os.O_RDONLY, os.O_RDWR):
         fd = os.open(directory / IDENTITY_NAME, access | os.O_CLOEXEC)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _flock(fd, kind)
         except BlockingIOError as error:
             os.close(fd)
             raise DriveUnavailable(
@@ -394,3 +400,15 @@ def _lock(directory: Path) -> int:
         drive=str(directory),
         reason=reason,
     )
+
+
+def _flock(fd: int, kind: int) -> None:
+    """Raise `BlockingIOError` if a server has the lock. Wait for a shared lock, which `is_served` holds only for a moment."""
+    deadline_s = monotonic() + _PROBE_WAIT_S
+    while monotonic() < deadline_s:
+        with suppress(BlockingIOError):
+            return fcntl.flock(fd, kind | fcntl.LOCK_NB)
+        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        fcntl.flock(fd, fcntl.LOCK_UN)
+        sleep(0.01)
+    raise BlockingIOError

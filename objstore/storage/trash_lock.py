@@ -12,25 +12,26 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
-__all__ = ["lock_for_purge", "suspend_purge"]
+__all__ = ["lock_folder", "lock_for_purge", "suspend_purge"]
 
 
 def suspend_purge(trash: Path) -> AbstractContextManager[bool]:
     """Return a context manager that keeps a drive's trash from being purged. It first waits for the current step of a purge."""
-    return _locked(trash, fcntl.LOCK_SH)
+    return lock_folder(trash, fcntl.LOCK_SH)
 
 
 def lock_for_purge(trash: Path) -> AbstractContextManager[bool]:
     """Lock a trash directory for a purge. The context manager yields False if purging is suspended."""
-    return _locked(trash, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    return lock_folder(trash, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 @contextmanager
-def _locked(trash: Path, operation: int) -> Iterator[bool]:
+def lock_folder(folder: Path, operation: int) -> Iterator[bool]:
+    """Hold an `flock` on a folder. Yield False only if another process has a conflicting lock."""
     with ExitStack() as stack:
         is_free = True
         try:
-            descriptor = os.open(trash, os.O_RDONLY | os.O_DIRECTORY)
+            descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
             stack.callback(os.close, descriptor)
             fcntl.flock(descriptor, operation)
         except OSError as error:

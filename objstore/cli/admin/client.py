@@ -32,7 +32,9 @@ from objstore.config.root_keys import RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
+from objstore.drives.file_owners import require_readable
 from objstore.drives.labels import of_main_store
+from objstore.drives.read_only import is_in_use, require_unchanged
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
@@ -43,7 +45,6 @@ from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
 from objstore.server.request_path import Mode
 from objstore.storage.layout import IDENTITY_NAME, read_identity
-from objstore.storage.posix_drive import is_served
 from objstore.tasks import background
 
 __all__ = ["AdminClient", "administration", "signed_headers"]
@@ -107,13 +108,17 @@ async def administration(
     try:
         await client("sts", "GetCallerIdentity")
     except (OSError, http.client.HTTPException, RequestError) as error:
-        if url is not None or (isinstance(error, RequestError) and error.code != _UNKNOWN_KEY):
+        # A server that hangs during its start may not have locked the directories yet.
+        is_there = isinstance(error, RequestError) and error.code != _UNKNOWN_KEY
+        if url is not None or is_there or isinstance(error, TimeoutError):
             raise _connection_error(served_at, error) from error
     else:
         if url is not None or not await _is_other_store(client, dirs):
             yield client
             return
     _require_store(settings)
+    if is_reading:
+        require_readable(settings.storage.dirs)
     _require_free(settings, served_at)
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
@@ -133,7 +138,7 @@ async def _connect(
     has_target = bool(url or config or settings.storage.dirs)
     url = aws.url if aws and not has_target else url
     served_at = url or own_url(os.environ, config)
-    if url is None and _is_store(settings) and not any(map(_is_served, settings.storage.dirs)):
+    if url is None and _is_store(settings) and not any(map(is_in_use, settings.storage.dirs)):
         stopped = StartupError("no server uses the store", next_step=f"start it; {_STOPPED}")
         raise stopped if aws else _no_root_keys(settings)
     for keys in [aws] if aws else trial_credentials(has_target=has_target):
@@ -192,6 +197,9 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
             f"{url} does not serve requests now: {error}",
             next_step="try again later, or use another node if it belongs to a cluster",
         )
+    if isinstance(error, TimeoutError):
+        step = "check whether the server hangs or is overloaded, and whether the address is right"
+        return StartupError(f"{url} does not respond: {error}", next_step=step)
     if isinstance(error, RequestError) and source:
         step = "correct them or --url; for the root keys, pass --data without --profile, or unset the AWS_* variables"
         return StartupError(f"{url} did not accept the keys from {source}: {error}", next_step=step)
@@ -206,6 +214,7 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
 
 
 def _no_root_keys(settings: Settings) -> StartupError:
+    require_readable(settings.storage.dirs)
     if _is_store(settings):
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
         step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
@@ -226,6 +235,7 @@ def _is_store(settings: Settings) -> bool:
 def _require_store(settings: Settings) -> None:
     """Fail instead of creating a store in a mistyped directory."""
     if not _is_store(settings):
+        require_readable(settings.storage.dirs)
         shown = ", ".join(map(str, settings.storage.dirs))
         raise StartupError(
             f"there is no store in {shown}",
@@ -233,20 +243,14 @@ def _require_store(settings: Settings) -> None:
         )
 
 
-def _is_served(directory: Path) -> bool:
-    try:
-        return is_served(directory)
-    except OSError:  # It holds no usable drive, which the startup plan reports.
-        return False
-
-
 def _require_free(settings: Settings, url: str) -> None:
     """Fail if a server that listens on another address is using the directories."""
     for directory in settings.storage.dirs:
-        if _is_served(directory):
+        if is_in_use(directory):
             raise StartupError(
                 f"a server is using {directory}, but does not respond at {url}",
-                next_step="pass its endpoint, for example --url http://127.0.0.1:9090",
+                next_step="pass its endpoint, for example --url http://127.0.0.1:9090; "
+                "if another command has the store open, wait for it",
             )
 
 
@@ -458,6 +462,7 @@ def _in_process(app: NodeApp) -> _Send:
             sent.append(part)
 
         await app(scope, receive, keep)
+        require_unchanged()
         return sent[0]["status"], b"".join(bytes(part.get("body", b"")) for part in sent[1:])
 
     return send

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -57,8 +57,6 @@ class MultidriveBackend(Backend):
     control: ReplicatedControlStore
     host: LocalCoordinator
     replicas: NodeReplicas
-    control_copies: Callable[[], Sequence[str]]
-    """Returns the drives that vote in the control store. A reading command replaces `control` with an overlay."""
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.host.stores]
@@ -82,7 +80,7 @@ class MultidriveBackend(Backend):
 
         return standalone_tolerance(
             self,
-            lambda: survey_drives(self.control, self.catalog, self.host, self.control_copies()),
+            lambda: survey_drives(self.control, self.catalog, self.host, self.control.members),
             lambda: self.replicas.place([site.drive_id for site in self.directories.listed]),
         )
 
@@ -159,7 +157,6 @@ async def open_multidrive(
         notices=await startup_notices(control, rings, directories),
         host=replicas.coordinator,
         replicas=replicas,
-        control_copies=lambda: control.members,
     )
     backend.drive_mark_out = DriveMarkOutJob(
         inventory, backend.drives, process.clock, backend.is_catalog_balanced, place_catalog

@@ -38,6 +38,7 @@ from objstore.server.backends.standalone import (
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.sqlite.ballast import BALLAST_BYTES
+from objstore.sqlite.overlay import overlaid
 
 if TYPE_CHECKING:
     from objstore.membership.fault_tolerance import ToleranceHandler
@@ -134,7 +135,7 @@ async def open_single(
 def _opening(path: Path) -> Iterator[Path]:
     """Turn a failure to open a database into a startup error with a remedy."""
     try:
-        yield path
+        yield overlaid(path)
     except apsw.FullError as error:
         raise StartupError(
             f"{path} cannot be opened: {error}",

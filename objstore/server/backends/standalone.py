@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -13,12 +15,13 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import is_balanced
 from objstore.cluster.tolerance import require_enough, store_drive_tolerance, store_tolerance
-from objstore.config.root_keys import RootKeys, find_root_keys_on
+from objstore.config.root_keys import RootKeys, find_root_keys_on, stored_root_keys
 from objstore.config.settings import Settings
 from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
 from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.file_owners import foreign_files, foreign_files_error
+from objstore.drives.read_only import read_only
 from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -27,7 +30,10 @@ from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import describe
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.request_path import Mode, Process
+from objstore.sqlite.overlay import is_overlaid
+from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.timed_system import TimedSystem
+from objstore.storage.trash_lock import lock_folder
 
 if TYPE_CHECKING:
     from objstore.membership.fault_tolerance import Survey, ToleranceHandler
@@ -49,6 +55,40 @@ async def open_directories(
     process: Process, settings: Settings
 ) -> tuple[DataDirectories, Settings]:
     """Open the directories. In the returned settings, the directory with the catalog comes first."""
+    if process.mode is Mode.OFFLINE_READ:
+        process.stack.enter_context(read_only(settings.storage.dirs))
+        return await _open_directories(process, settings)
+    with await _exclude_commands(process, settings.storage.dirs) as locks:
+        if process.mode is Mode.OFFLINE_WRITE:
+            process.stack.push(locks.pop_all())
+        return await _open_directories(process, settings)
+
+
+async def _exclude_commands(process: Process, paths: Sequence[Path]) -> ExitStack:
+    """Wait until no command has the stopped store open for writing.
+
+    Such a command locks the `shards` folders too. That tells it from another server, which is an error.
+    """
+    kind = fcntl.LOCK_NB | (fcntl.LOCK_SH if process.mode is Mode.SERVER else fcntl.LOCK_EX)
+    folders = await asyncio.to_thread(lambda: {path.resolve() / SHARDS_NAME for path in paths})
+    step = process.readiness.step
+    while True:
+        with ExitStack() as locks:
+            if all(locks.enter_context(lock_folder(folder, kind)) for folder in folders):
+                process.readiness.step = step
+                return locks.pop_all()
+        if process.mode is not Mode.SERVER:
+            cause = "a server or another command is opening the store"
+            raise StartupError(cause, next_step="run the command again")
+        if process.readiness.step == step:
+            process.readiness.step = "waiting for an admin command that has the store open"
+            _log.warning("start_delayed", cause=process.readiness.step)
+        await asyncio.sleep(0.1)
+
+
+async def _open_directories(
+    process: Process, settings: Settings
+) -> tuple[DataDirectories, Settings]:
     storage = settings.storage
     directories = await asyncio.to_thread(
         DataDirectories.find,
@@ -62,7 +102,8 @@ async def open_directories(
     process.stack.callback(directories.close)
     process.stack.callback(directories.record_clean_shutdown)
     paths = tuple(site.directory for site in directories.listed)
-    _require_own_files(paths, is_replicated=directories.is_replicated)
+    if process.mode is not Mode.OFFLINE_READ:
+        _require_own_files(paths, is_replicated=directories.is_replicated)
     if directories.is_new:
         require_enough(storage.initial_tolerance, len(paths), "directories")
     directories.open()
@@ -101,7 +142,8 @@ async def load_root_keys(
     load = find_store_key if mode is Mode.OFFLINE_READ else open_store_key
     store_key = await load(control, paths)
     holders = paths if directories.is_replicated else paths[:1]
-    keys = find_root_keys_on(settings.access, holders, is_dev=settings.dev)
+    keys = stored_root_keys(settings.access, paths) if mode is Mode.OFFLINE_READ else None
+    keys = keys or find_root_keys_on(settings.access, holders, is_dev=settings.dev)
     return replace(keys, store_key=store_key)
 
 
@@ -150,7 +192,7 @@ async def startup_notices(
         notices.append(
             f"              Existing data is being converted in the background from: {describe(before)}"
         )
-    if directories.is_live_copy:
+    if directories.is_live_copy and not is_overlaid(directories.listed[0].directory):
         notices.append(await _repair_live_copy(directories))
     return notices
 

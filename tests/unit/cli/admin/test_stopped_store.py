@@ -165,7 +165,7 @@ async def fill(directories, closed_address):
         statement |= {"Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
         await send(web, "PUT", "/box", (("policy", ""),), {"Statement": [statement]})
         await send(web, "PUT", "/box", (("logging", ""),), LOGGING)
-    async with open_node(settings_for(*directories), clock=web.clock, mode=Mode.OFFLINE_READ):
+    async with open_node(settings_for(*directories), clock=web.clock, mode=Mode.OFFLINE_WRITE):
         with anyio.fail_after(60):
             while has_lagging_replica(directories):  # noqa: ASYNC110 - there is no event for it
                 await anyio.sleep(0.05)
