@@ -83,9 +83,7 @@ def misplacement(
         return ""
     name = addresses.get(holder) or holder
     if record is None:
-        return (
-            f"it holds a former drive of node {name}, which was replaced: empty it to use it here"
-        )
+        return f"it holds a former drive of node {name}, which was replaced: move its files aside to use it here"
     return f"it holds the drive of node {name} at {record.path}: move the disk there"
 
 
@@ -105,7 +103,7 @@ def copies_among(
         return label.mark.run, label.mark.is_closed, not label.is_copied, is_in_place
 
     return {
-        directory: f"it and {other} contain the same drive, and this one is the copy: empty it to use it"
+        directory: f"it and {other} contain the same drive, and this one is the copy: move its files aside to use it"
         for directory, label in labels.items()
         for other in labels
         if labels[other].drive == label.drive and rank(other) > rank(directory)

@@ -348,7 +348,7 @@ class DriveMonitor:
         known = await read_remote_control(self._control)
         cause = misplacement(found, dirs.cluster_id, dirs.node_id, known.records, known.addresses)
         if moved is not None:
-            cause = f"it holds a copy of the drive in {moved.path}: empty it to use it"
+            cause = f"it holds a copy of the drive in {moved.path}: move its files aside to use it"
         raise DriveUnavailable(cause or _OTHER_DRIVE)
 
     def _format_blank(self, data_dir: DataDirectory) -> None:

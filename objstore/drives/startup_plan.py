@@ -496,7 +496,7 @@ def _plan_unreplicated(
     if len(primaries) > 1:
         raise StartupError(
             f"{_list(s.path for s in primaries)} each contain a catalog",
-            next_step="list only the one that was used most recently; you can empty the other and add it again",
+            next_step="list only the one that was used most recently; to add the other again, first move its files aside",
         )
     primary = primaries[0]
     if primary.cause or not primary.has_catalog:
@@ -561,7 +561,7 @@ def _mixed_error(probes: Iterable[DirectoryProbe]) -> StartupError:
     return StartupError(
         f"{_list(s.path for s in probes)}: files from different points in time, for "
         "example from a backup that was copied over a store",
-        next_step="empty the directories before you restore the backup, or move away the "
+        next_step="move the directories aside before you restore the backup, or move aside the "
         "newer files that remain, which end in -wal and -shm",
     )
 

@@ -45,6 +45,7 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
+from objstore.storage.format import ShardId
 from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
@@ -283,13 +284,24 @@ class _ExtentVerifier:
     def verify(self, extent: Extent) -> bool:
         """Return False for an unreadable extent whose object is to be named."""
         check = ExtentCheck(extent, self._rings)
-        check.run(self._findings, lambda slot, shard: self._shards[slot].verify(shard))
+        check.run(self._findings, self._verify_shard)
         if not check.is_readable and len(self._lost) < OBJECTS_NAMED_MAX:
             self._lost.append((extent.data_id, check))
             return False
         self._result.more_unreadable += not check.is_readable
         self._report(check)
         return True
+
+    def _verify_shard(self, slot: DriveId, shard: ShardId) -> None:
+        try:
+            self._shards[slot].verify(shard)
+        except ObjstoreError as error:
+            if isinstance(denied := error.__cause__, PermissionError):
+                step = "run the command as root, or correct the owner of that file"
+                raise StartupError(
+                    f"{denied.filename}: {denied.strerror}", next_step=step
+                ) from error
+            raise
 
     def report_lost(self, superseded: AbstractSet[DataId]) -> None:
         for data_id, check in self._lost:

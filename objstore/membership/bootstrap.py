@@ -72,7 +72,7 @@ def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
             f"{before.directories[0]} contains a standalone store, but a new cluster "
             f"can adopt only the store of its first node, {first}",
             next_step=f"to keep this store, list all nodes in --join and put {local} first, on every node; otherwise use "
-            "empty directories here, because two stores cannot be merged",
+            "other directories here, because two stores cannot be merged",
         )
 
 
@@ -87,7 +87,7 @@ async def require_no_other(cluster: ClusterSettings, peers: Peers, local: str) -
     if found not in {"", local}:
         raise StartupError(
             f"these directories contain the standalone store {local}, but the nodes in --join already serve store {found}",
-            next_step="give this node empty directories; then serve the old store "
+            next_step="give this node other directories; then serve the old store "
             "separately and copy its objects with any S3 client",
         )
 

@@ -60,7 +60,7 @@ class Expulsion:
             return
         raise StartupError(
             "`cluster recover` declared this node lost, and the cluster has continued without its data",
-            next_step="start it with empty directories; keep a copy if you may need writes that only this node received",
+            next_step="start it with new directories, and keep the old ones: they may hold writes that no other node has",
         )
 
     async def watch(self) -> None:

@@ -164,7 +164,7 @@ def judge(
     if 2 * len(whole) > members_count:
         raise InvalidArgument(
             f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
-            "If the data is damaged, stop these nodes, remove cluster/etcd from their directories, and start them"
+            "If the data is damaged, stop these nodes, move cluster/etcd out of their directories, and start them"
         )
     clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
@@ -491,6 +491,6 @@ class Recovery:
         name = await source.get(CLUSTER_KEY)
         if name is None or name.value.decode() != cluster:
             raise Unavailable(
-                "a node with empty directories has created another cluster in the meantime. Stop all nodes, remove "
-                "cluster/etcd from their directories, and start only the nodes that have data"
+                "a node with empty directories has created another cluster in the meantime. Stop all nodes, move "
+                "cluster/etcd out of their directories, and start only the nodes that have data"
             )

@@ -15,7 +15,7 @@ __all__ = ["replacement_conditions"]
 
 _CONFLICT: Final = (
     "The destination's catalog has changes that the source lacks, so it is kept. Replicate from "
-    "the destination instead, or empty it and resync. See Failover in docs/iceberg.md."
+    "the destination instead, or copy it elsewhere, clear it and resync. See Failover in docs/iceberg.md."
 )
 
 

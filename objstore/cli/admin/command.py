@@ -91,6 +91,11 @@ def _run(
                 if error.code == "AccessDenied":
                     echo(f"The request was sent as {client.identity}.", err=True)
                 return 1
+            except (TimeoutError, ConnectionResetError, ConnectionRefusedError) as error:
+                step = "check the server; if this command changes the store, the change may have been applied"
+                raise StartupError(
+                    f"the server stopped responding: {error}", next_step=step
+                ) from error
             except UnicodeEncodeError:
                 echo("InvalidArgument: An argument is not valid UTF-8.", err=True)
                 return 1

@@ -187,7 +187,7 @@ Start every surviving node first, even if it cannot finish its startup. Turn the
 
 The command prints its plan and what may be missing, and asks before it acts if it runs on a terminal. It rebuilds etcd from the
 newest copy on any node. Each metadata partition without a majority continues from its most advanced surviving replica;
-the lost nodes are then removed, and can return only with empty directories. An interrupted recovery can be repeated.
+the lost nodes are then removed, and can return only with new directories. An interrupted recovery can be repeated.
 
 Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.
 

@@ -83,7 +83,7 @@ def plan_lines(plan: RecoveryReport) -> Iterator[str]:
     if plan.rebuilds_etcd:
         yield f"  Rebuild etcd from the {counted(plan.items, 'record')} in the mirror on {plan.source}."
     if plan.lost_nodes:
-        yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with empty directories."
+        yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with new directories. Keep its old ones."
     if plan.forced_partitions:
         yield f"  Recover {counted(plan.forced_partitions, 'metadata partition')} from the most advanced surviving replica."
     for copy in plan.copies:
@@ -151,6 +151,6 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
         yield "The catalog is not recovered yet. Remove the obstacle above, and repeat the command."
     if report.changes_catalog and not report.obstacle:
         yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until it is rebuilt:"
-        yield "  1. Replace each lost node or drive with empty directories, unless you have done that."
+        yield "  1. Replace each lost node or drive with new directories, unless you have done that."
         yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
         yield "  3. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."

@@ -33,7 +33,7 @@ async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:
     found = item.value.decode("ascii")
     if held and held != found:
         raise OtherCluster(
-            "this node has data from another cluster: empty its directories, or configure it to join its original cluster",
+            "this node has data from another cluster: configure it to join that cluster, or move its directories aside",
             own=held,
             found=found,
         )

@@ -590,7 +590,7 @@ class EtcdMirror:
         if known.has_history and found.recoveries < known.recoveries:
             self.on_wrong_etcd()
             raise ControlStoreUnfit(
-                "it has data from before the last recovery: stop its members, or empty it and run "
+                "it has data from before the last recovery: stop its members, or move its data aside and run "
                 "`objstore-node cluster recover`"
             )
 

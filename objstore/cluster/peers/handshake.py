@@ -169,12 +169,12 @@ def objection(own: Handshake, other: Handshake) -> str:
             return f"{other.name} is this node: --join lists it twice"
         return (
             f"{own.name} and {other.name} have the same node ID, {own.node_id}, because one has a copy of the "
-            "other's directories. Empty the copied directories, and that node joins as a new node"
+            "other's directories. Move the copied directories aside, and that node joins as a new node"
         )
     if own.cluster and other.cluster and own.cluster != other.cluster:
         return (
             f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}: correct "
-            "--join and --peer-address, or empty the directories of the node that should change clusters"
+            "--join and --peer-address, or move aside the directories of the node that should change clusters"
         )
     return ""
 

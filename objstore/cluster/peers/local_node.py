@@ -58,7 +58,7 @@ class LocalNode:
 
     def _objection(self, remote: Handshake) -> str:
         if remote.node_id in self.expelled:
-            return f"`cluster recover` declared {remote.name} lost: it can join again only with empty directories"
+            return f"`cluster recover` declared {remote.name} lost: move its directories aside to let it join again"
         return objection(self.about, remote)
 
     def handshake(self, objection: str = "") -> Handshake:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from objstore.cluster.drive_records import slot_of
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.drives.control_mirror import cluster_known_in
+from objstore.drives.read_only import read_files, require_unchanged
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
 from objstore.integrity.backup.database_copy import copy_databases
@@ -79,6 +80,13 @@ def create_backup(
     `verify_percent` applies to the shards that the previous backup has. Blocks. Raises `StartupError`.
     """
     directories = list(dict.fromkeys(directories))
+    work = partial(_create, directories, to, keep, verify_percent, progress)
+    return read_files(directories, work)
+
+
+def _create(
+    directories: Sequence[Path], to: Path, keep: int, verify_percent: int, progress: Progress
+) -> Backup:
     layout = _standalone_layout(directories, to)
     _refuse_within(to, directories)
     with backup_errors(to), ExitStack() as stack:
@@ -161,6 +169,7 @@ def _take(
         target.mkdir()
     _copy_keys({drives[drive]: target for drive, target in targets.items()})
     skipped = copy_databases({d.drive_id: (path, targets[d]) for d, path in drives.items()})
+    require_unchanged()
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
     if layout is None:

@@ -128,6 +128,13 @@ def content(directories):
     return found
 
 
+def files(directories):
+    """Return the identity, owner, mode and modification time of everything in the directories."""
+    paths = [path for directory in directories for path in (directory, *directory.rglob("*"))]
+    found = {str(path): path.stat() for path in paths}
+    return {name: (s.st_ino, s.st_uid, s.st_mode, s.st_mtime_ns) for name, s in found.items()}
+
+
 async def send(web, method, path, query=(), body=b""):
     body = json.dumps(body) if isinstance(body, dict) else body
     body = body.encode() if isinstance(body, str) else body
@@ -211,11 +218,11 @@ def test_reading_commands_change_nothing(
     anyio.run(fill, directories, closed_address)
     monkeypatch.setenv("OBJSTORE_BUCKETS", "initial")
     assert offline("account add press", directories).return_value == 0
-    before = content(directories)
+    before = files(directories)
     for line in READING:
         result = offline(line, directories)
         assert result.return_value == EXIT_CODES.get(" ".join(line.split()[:2]), 0), result.output
-        assert not sorted(map(str, content(directories) ^ before)), line
+        assert files(directories) == before, line
     assert "due" in offline("lifecycle preview box", directories).stdout.split()
     assert "initial" not in offline("bucket list", directories).stdout
 
