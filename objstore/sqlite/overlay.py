@@ -12,13 +12,14 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import apsw
 
 __all__ = ["is_overlaid", "overlaid", "overlay", "vfs_of"]
 
 _PAGE_BYTES: Final = 4096
+_FREE_BYTES_MIN: Final = 16 * 1024 * 1024
 _VFS_NAME: Final = "objstore-overlay"
 _MAIN: Final = apsw.SQLITE_OPEN_MAIN_DB
 _FOLDERS: Final[dict[Path, Path]] = {}
@@ -39,13 +40,15 @@ def overlay(directory: Path, folder: Path) -> Iterator[None]:
                     shutil.copyfile(f"{path}{end}", f"{view}{end}")
             size_bytes = path.stat().st_size
         except OSError as error:
-            if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+            if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
                 raise
             view.mkdir()  # It fails to open like the original, instead of looking new.
             continue
         view.touch()
         os.truncate(view, size_bytes)
         views[str(view)] = path, set[int]()
+    if shutil.disk_usage(folder).free < _FREE_BYTES_MIN:  # A failed write would look like damage.
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
     _VIEWS.update(views)
     _FOLDERS[directory.absolute()] = folder
     try:
@@ -76,10 +79,11 @@ class _View(apsw.VFSFile):
         super().__init__("", name, flags)
 
     def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802 - SQLite's name
-        is_written = offset // _PAGE_BYTES in self._written
-        return (super() if is_written else self._original).xRead(amount, offset)
+        if offset // _PAGE_BYTES in self._written:
+            return super().xRead(amount, offset)
+        return self._original.xRead(amount, offset)
 
-    def xWrite(self, data: apsw.Buffer, offset: int) -> None:  # noqa: N802 - SQLite's name
+    def xWrite(self, data: Any, offset: int) -> None:  # noqa: N802 - SQLite's name
         super().xWrite(data, offset)
         self._written.add(offset // _PAGE_BYTES)
 
