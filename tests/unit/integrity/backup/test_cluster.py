@@ -320,3 +320,15 @@ def test_the_command_needs_either_directories_or_a_node(tmp_path, words, message
     result = run(backup, "--to", tmp_path / "backups", *words)
     assert message in f"{result.stderr}{result.exception}"
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_trial_restore_precedes_the_removal_and_spares_a_renamed_backup(scene, tmp_path):
+    scene.put("key")
+    named = scene.back_up().folder.rename(scene.to / "before-upgrade")
+    old = scene.back_up().folder
+    (scene.to / "latest").symlink_to(old)
+    options = [f"--{name.replace('_', '-')}={value}" for name, value in scene.front.given.items()]
+    done = run(backup, *options, "--to", scene.to, "--keep", 1, "--trial-restore", tmp_path)
+    assert (done.return_value, "trial restore read" in done.stdout) == (0, True), done.output
+    first, new = (path for path, _ in backups_in(scene.to))
+    assert (first, new != old) == (named, True)
