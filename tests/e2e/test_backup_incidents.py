@@ -78,6 +78,27 @@ def test_a_server_restart_during_a_backup(server, tmp_path, monkeypatch):
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
 
+@pytest.mark.parametrize(
+    ("module", "step", "keys"),
+    [(database_copy, "_hold_together", ["later"]), (take, "_save_shards", ["key"])],
+)
+def test_a_server_starts_during_the_backup_of_its_stopped_store(
+    server, tmp_path, monkeypatch, module, step, keys
+):
+    """The backup has the state before the start or after it, with all its data."""
+
+    def start_and_write():
+        client = server.start().client()
+        client.put_object(Bucket="data", Key="later", Body=BODY)
+        client.delete_object(Bucket="data", Key="key")
+
+    server.stop()
+    before_first_call(monkeypatch, module, step, start_and_write)
+    made = create_backup(server.directories, tmp_path / "backups")
+    assert (made.manifest.is_complete, made.manifest.shards) == (True, 1)
+    assert keys_after_restore(made.folder, tmp_path / "restored") == {"data": keys}
+
+
 def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
     """A backup can take longer than `trash_retention_s`, and still needs what was deleted since it copied the databases."""
     server.stop()
