@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 import socket
 from collections.abc import Iterable
 from operator import attrgetter
@@ -27,7 +28,19 @@ CHECK_EVERY_S: Final = 0.5
 """A new connection waits at most twice as long for a stopped worker."""
 _TOLERANCE: Final = 1.1
 """The multiple of the average that a process may hold before it sheds connections."""
+_LISTEN: Final = re.compile(rb"GET \S*[?&]events=")
 _connections: Final = attrgetter("connections")
+
+
+def _asks_for_events(connection: socket.socket) -> bool:
+    """Return whether a ListenBucketNotification request has already arrived in plain text.
+
+    The main process keeps that connection, because the client's next write would overtake its handover to a worker.
+    """
+    try:
+        return bool(_LISTEN.match(connection.recv(2048, socket.MSG_PEEK | socket.MSG_DONTWAIT)))
+    except OSError:
+        return False
 
 
 class Balancer:
@@ -61,6 +74,8 @@ class Balancer:
         targets = self._targets()
         limit = math.ceil(self._connections_max / (len(targets) if self._divides_limit else 1))
         self._turn = first = (self._turn + 1) % len(targets)
+        if _asks_for_events(connection):
+            targets = []
         for target in sorted(targets[first:] + targets[:first], key=_connections):
             try:
                 target.adopt(connection, limit)

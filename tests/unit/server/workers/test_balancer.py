@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 
@@ -100,6 +101,22 @@ def test_new_connections_go_to_the_process_with_the_fewest():
                 writer.close()
             await until(lambda: first.connections == 0)
             assert sizes(await spread(server, 2)) == {"1": 2}
+
+    uvloop.run(scenario())
+
+
+def test_the_main_process_keeps_a_connection_that_asks_for_events():
+    async def scenario():
+        async with serving() as server:
+            server.workers("12")
+            for _ in range(3):
+                # Blocking calls, so that the request is there before the connection is accepted.
+                connection = socket.create_connection(server.bound.getsockname())
+                connection.sendall(b"GET /box?prefix=&events=s3%3A%2A HTTP/1.1\r\nHost: h\r\n\r\n")
+                reader, writer = await asyncio.open_connection(sock=connection)
+                server.stack.callback(writer.close)
+                await reader.readuntil(b"\r\n\r\n")
+                assert await reader.readexactly(1) == b"0"
 
     uvloop.run(scenario())
 
