@@ -24,7 +24,7 @@ from objstore.replication.locations import Drives
 from objstore.replication.scheme import write_quorum
 from objstore.storage.drive import DriveUsage
 
-__all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
+__all__ = ["Cluster", "Drive", "HealthRequest", "RingShape", "StoreView"]
 
 _ARCS_SHOWN: Final = 256
 _TIMEOUT_S: Final = 2.0
@@ -85,6 +85,13 @@ class Cluster(msgspec.Struct, frozen=True):
     ring: RingShape
     released: list[Drive] = []
     """The retired drives that are empty and can be pulled. They are not in `drives`."""
+
+
+class HealthRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `GET health`."""
+
+    is_brief: bool = False
+    """Omit the versions, `safety` and the limits on nodes and zones. The verdict and the problems are the same."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -131,10 +131,13 @@ class ToleranceHandler:
         )
         return state, survey
 
-    async def report(self) -> FaultTolerance:
+    async def report(self, *, only_drives: bool = False) -> FaultTolerance:
+        """`only_drives` omits the limits on nodes and zones, which take most of the time."""
         state, survey = await self.state()
         ring = state.rings[-1]
-        no_data_loss, reads, writes, older_writes = await asyncio.to_thread(loss_limits, state)
+        no_data_loss, reads, writes, older_writes = await asyncio.to_thread(
+            loss_limits, state, only_drives=only_drives
+        )
         scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
@@ -151,7 +154,7 @@ class ToleranceHandler:
             notes=(
                 *self._notes(tolerance, state.rings),
                 *_quorum_notes(no_data_loss.drives),
-                *await asyncio.to_thread(_goal_notes, ring),
+                *(() if only_drives else await asyncio.to_thread(_goal_notes, ring)),
                 *_drive_notes(ring),
             ),
         )

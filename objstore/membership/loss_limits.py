@@ -109,7 +109,7 @@ class StoreState:
         ]
 
 
-def loss_limits(state: StoreState) -> Sequence[LossLimits]:
+def loss_limits(state: StoreState, *, only_drives: bool = False) -> Sequence[LossLimits]:
     """Return the limits for no data loss, for reads, for writes, and for no loss of older writes."""
     places = [*state.places.values(), *(place for group in state.voters for place in group.online)]
     kinds: list[Kind] = ["drive"]
@@ -117,7 +117,10 @@ def loss_limits(state: StoreState) -> Sequence[LossLimits]:
         kinds += ["node", "drive_after_node"]
     if len({place.zone for place in places}) > 1:
         kinds.append("zone")
-    lowest = {kind: [*map(_lowest, component_limits(state, kind))] for kind in kinds}
+    lowest = {
+        kind: [*map(_lowest, component_limits(state, kind))]
+        for kind in kinds[: 1 if only_drives else None]
+    }
 
     def of(guarantee: int) -> LossLimits:
         limits = {kind: each[guarantee] for kind, each in lowest.items()}

@@ -17,7 +17,7 @@ from objstore.admin.master_keys import MasterKeysApi
 from objstore.admin.operation import Operation
 from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
-from objstore.admin.store import StoreView
+from objstore.admin.store import HealthRequest, StoreView
 from objstore.admin.targets import TargetsApi
 from objstore.admin.tolerance import tolerance_operations
 from objstore.jobs.activity import JobActivity
@@ -58,7 +58,8 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         method="GET",
         path="health",
         summary="Get the health report of the whole store.",
-        serve=lambda _principal, _: health.report(),
+        serve=lambda _principal, request: health.report(is_brief=request.is_brief),
+        request=HealthRequest,
         response=HealthReport,
         action="objstore:GetCluster",
     )

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from objstore.integrity.scrub.service import Scrub
@@ -59,15 +60,21 @@ class HealthMonitor(Job):
             backend.peers.router.register(HEALTH, lambda _: self.report())
             backend.peers.router.register(HEALING, lambda _: self._healing())
 
-    async def report(self) -> HealthReport:
+    async def report(self, *, is_brief: bool = False) -> HealthReport:
+        """A brief report has the same verdict and problems, and omits the costly details."""
         checks = self._backend.health_checks(self._readiness)
+        if is_brief:
+            tolerance = partial(self._backend.tolerance_handler().report, only_drives=True)
+            checks = type(checks)(
+                problems=checks.problems, nodes=checks.nodes, fault_tolerance=tolerance
+            )
         problems = {**checks.problems, "the background jobs": self._jobs}
         report = await replace(checks, problems=problems, healing=self._healing).report()
         self._health = report.health
         return report
 
     async def work(self) -> JobState:
-        await self.report()
+        await self.report(is_brief=True)
         return JobState.IDLE
 
     def gauges(self) -> Iterator[Gauge]:

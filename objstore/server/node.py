@@ -143,9 +143,7 @@ async def open_node(
         jobs += [watch_space(backend, readiness), _key_monitor(process, path)]
         jobs += filter(None, [*scrub.jobs, guard, history, folders])
         health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
-        runner = JobRunner(
-            [*jobs, health], None if backend.peers is None else backend.is_coordinator
-        )
+        runner = JobRunner([*jobs, health], backend.is_coordinator if backend.peers else None)
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity, load = _job_activity(runner, backend), _node_load(backend, path, workers)
         await _start_jobs(process, runner, scrub)

@@ -50,7 +50,7 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     activity = {"jobs": [job], "other_jobs": [], "silent": []}
     page.route("**/api/v1/activity", lambda route: route.fulfill(json=activity))
     report = {"health": "healing", "problems": []}
-    page.route("**/api/v1/health", lambda route: route.fulfill(json=report))
+    page.route("**/api/v1/health?*", lambda route: route.fulfill(json=report))
     for place, landmark in (("cluster", "find-key"), ("overview", "overview.connection")):
         go(place).get_by_role("heading", name=text(landmark)).wait_for()
         page.get_by_text(text("job.progress", percent=40, size="3 GiB")).wait_for()

@@ -107,7 +107,7 @@ def test_a_user_without_the_cluster_secret_gets_the_report_of_all_nodes():
 
         # This also holds before the other nodes have noticed the silence.
         with store.frozen(2):
-            assert store.admin(0, "health")["health"] not in {"healthy", "healing"}
+            assert store.admin(0, "health?is_brief=true")["health"] not in {"healthy", "healing"}
         store.kill(2)
         store.alarm(f"no response from {store.peer_address(2)}")
         assert store.shell(command, {}).returncode == 1

@@ -41,7 +41,8 @@ export const search = (query, signal) =>
   );
 
 /** @param {AbortSignal} [signal] */
-export const readHealth = (signal) => /** @type {Promise<Api.HealthReport>} */ (ask("GET", "api/v1/health", undefined, signal));
+export const readHealth = (signal) =>
+  /** @type {Promise<Api.HealthReport>} */ (ask("GET", "api/v1/health?is_brief=true", undefined, signal));
 
 /** @param {AbortSignal} [signal] */
 export const readCluster = (signal) => /** @type {Promise<Api.Cluster>} */ (ask("GET", "api/v1/cluster", undefined, signal));
