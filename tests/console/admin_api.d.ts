@@ -276,6 +276,9 @@ declare namespace Api {
     healing: HealingStatus | null;
     etcd_versions: Record<string, string>;
   };
+  type HealthRequest = {
+    is_brief?: boolean;
+  };
   type History = {
     step_s: number;
     since: string;

@@ -18,6 +18,7 @@ from tests.http.test_status_redaction import REPLICATION, VERSIONING
 from tests.kit.waiting import until
 
 UNTIMED = {
+    "health",
     "space-meter",
     "repair",
     "rebuild",
