@@ -15,10 +15,12 @@ from pathlib import Path
 import pyarrow
 import pytest
 import yaml
+from click.testing import CliRunner
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.types import StringType
 
+from objstore.cli.main import cli
 from objstore.iceberg.client_settings import client_settings
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port
@@ -189,6 +191,31 @@ def test_duckdb_and_pyiceberg_change_each_others_tables(iceberg_catalog, shell):
     assert rows(iceberg_catalog, "db.duck") == expected
     duckdb(shell, iceberg_catalog, "DROP TABLE py; SELECT * FROM duck ORDER BY n", expected)
     assert iceberg_catalog.list_tables("db") == [("db", "duck")]
+
+
+def test_a_rollback_follows_duckdbs_manifests_to_a_delete_file(iceberg_catalog, shell):
+    catalog, server = iceberg_catalog, shell.server
+    catalog.create_namespace("db")
+    script = "CREATE TABLE t AS FROM range(1, 3) r(n); DELETE FROM t WHERE n = 1; FROM t"
+    duckdb(shell, catalog, script, [[2]])
+    keys = {
+        "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
+        "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
+    }
+
+    def run(line):
+        return CliRunner().invoke(
+            cli, f"{line} --url {server.endpoint_url}", env=keys, standalone_mode=False
+        )
+
+    (task,) = catalog.load_table("db.t").scan().plan_files()
+    (uri,) = (one.file_path for one in task.delete_files)
+    run(f"snapshot add {catalog.name} good")
+    server.client().delete_object(Bucket=catalog.name, Key=uri.split("/", 3)[3])
+    run(f"snapshot add {catalog.name} bad")
+    assert uri in run(f"warehouse rollback {catalog.name} db.t --snapshot bad").stderr
+    assert run(f"warehouse rollback {catalog.name} db.t --snapshot good").return_value == 0
+    assert rows(catalog, "db.t") == [[2]]
 
 
 def test_duckdb_writes_under_object_lock_and_with_its_own_keys(iceberg_catalog, shell):

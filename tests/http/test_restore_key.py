@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from objstore.cluster.feature_level import FeatureGate, OutdatedNode
 from objstore.model.errors import UnknownFormat
 from objstore.model.versioned import RecordCodec
 from objstore.service.pitr import history
@@ -61,6 +62,24 @@ def test_any_key_of_a_warehouse_but_its_catalog_can_be_restored(run):
         assert counts(await client.restore("", snapshot=snapshot, key="file")) == {"restored": 1}
         refused = await client.restore("", snapshot=snapshot, key=CATALOG_KEY)
         assert (refused["code"], await catalog.tables()) == ("InvalidBucketState", ["t"])
+
+    run(story)
+
+
+def test_no_key_is_restored_while_a_node_is_too_old(run, monkeypatch):
+    async def outdated(_gate, _level, target):
+        return (OutdatedNode("old", "", 4, is_removed=False),) * (target > 4)
+
+    async def story(web):
+        client = RestoreClient(web)
+        await client.ok("PUT", "a", b"old")
+        snapshot = await client.snapshot()
+        monkeypatch.setattr(FeatureGate, "_outdated", outdated)
+        for dry_run in (True, False):
+            refused = await client.restore("", snapshot=snapshot, key="a", dry_run=dry_run)
+            assert refused["code"] == "UpgradeIncomplete"
+        assert not (await client.api("GET", "deleted-keys"))["can_restore_key"]
+        assert await client.snapshots() == [snapshot]
 
     run(story)
 

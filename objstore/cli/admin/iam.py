@@ -21,6 +21,7 @@ from objstore.cli.admin.policies import (
     resolve,
     send_policy,
 )
+from objstore.cli.admin.warehouse_keys import warn_of_derived_keys
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group, hidden_alias, option_group
@@ -235,6 +236,8 @@ async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> Non
         for one in found
     ]
     echo_response({"keys": keys}, ("  ".join(one.values()) for one in keys), is_json=is_json)
+    if any(one.findtext("Origin") == "derived" for one in found):
+        await warn_of_derived_keys(client, user_name.removeprefix("iceberg-"))
 
 
 @admin_command(

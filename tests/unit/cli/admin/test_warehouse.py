@@ -66,6 +66,7 @@ def test_a_derived_key_stays_with_a_warning_until_it_is_replaced(command, name, 
     *keys, warning = add()
     assert (keys, f"key remove {user} {old}" in warning) == ([old, derived(old)], True)
     assert command(f"warehouse show {name}").stderr == warning
+    assert command(f"key list {user}").stderr == warning
     new = add("--new-key")
     assert (new[0] != old, new[2], add()) == (True, warning, new)
     command(f"key remove {user} {old}")
