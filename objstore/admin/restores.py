@@ -17,7 +17,7 @@ from objstore.admin.principal import AdminPrincipal, client_headers, find_bucket
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import ObjstoreError
-from objstore.model.features import KEY_RESTORES, POINT_IN_TIME_RESTORE
+from objstore.model.features import KEY_RESTORES, POINT_IN_TIME_RESTORE, required_feature
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import KEY_BYTES_MAX, SNAPSHOTS_MAX
 from objstore.model.names import CanonicalId
@@ -27,6 +27,7 @@ from objstore.model.snapshots import created_at
 from objstore.model.warehouse import ICEBERG_CATALOG_KEY, is_warehouse
 from objstore.s3.object_lock import date_text
 from objstore.service.pitr.records import (
+    ONE_KEY_MARK,
     Phase,
     Requester,
     RestoreRecords,
@@ -292,7 +293,8 @@ class RestoreViews:
         at = created_at(snapshot) if snapshot else _parse_time(request.at, now)
         is_exact = not snapshot and await self._is_exact(bucket, request, at, now)
         restore_id, digest = self._ids.data(now).hex(), _token_digest(principal, request)
-        restore_id = restore_id[: len(restore_id) - len(digest)] + digest
+        suffix = ONE_KEY_MARK * bool(request.dry_run and request.key) + digest
+        restore_id = restore_id[: len(restore_id) - len(suffix)] + suffix
         run = RestoreRun(
             *(restore_id, bucket.name, bucket.bucket_id, prefix, at, now, requester),
             is_dry_run=request.dry_run,
@@ -302,8 +304,9 @@ class RestoreViews:
             snapshot=snapshot,
             keys=(prefix,) if request.key else (),
         )
-        await self._features.admit(run)
-        await self._features.require(POINT_IN_TIME_RESTORE)
+        feature = required_feature(run) or POINT_IN_TIME_RESTORE
+        if not (run.is_dry_run and await self._features.is_supported(feature)):
+            await self._features.require(feature)  # A dry run leaves the feature level as it is.
         async with self._starting:
             if first := await self._repeated(principal, bucket, request):
                 return shown_restore(first)

@@ -22,6 +22,7 @@ from objstore.model.versioned import RecordCodec
 from objstore.service.registry import configuration_prefix
 
 __all__ = [
+    "ONE_KEY_MARK",
     "ROLLBACK_MARK",
     "RUNNING",
     "Demand",
@@ -36,7 +37,9 @@ __all__ = [
 
 RUNNING: Final = "jobs/restore/"
 ROLLBACK_MARK: Final = "r"
-"""In the ID of a restore, it precedes the ID of a table rollback. All other characters are hexadecimal."""
+"""In the ID of a restore, it precedes the ID of a table rollback. Apart from the marks, an ID is hexadecimal."""
+ONE_KEY_MARK: Final = "k"
+"""In the ID of a dry run of one key, it stands for the field `keys`, which would need a higher feature level."""
 _KEPT_PER_BUCKET: Final = 20
 _CHANGES_MAX: Final = 100
 _FAILURES_MAX: Final = 1000
@@ -212,7 +215,7 @@ class RestoreRecords:
         self._control = control
 
     async def add(self, run: RestoreRun) -> None:
-        await self._control.put(RUNNING + run.id, _CODEC.encode(run), expected_revision=0)
+        await self._control.put(RUNNING + run.id, _encode(run), expected_revision=0)
 
     async def exists(self, restore_id: str, bucket: BucketRecord) -> bool:
         """Return whether a restore was recorded. Raises `Unavailable` instead of relying on the local mirror."""
@@ -224,7 +227,7 @@ class RestoreRecords:
     async def running(self, restore_id: str = "") -> list[tuple[RestoreRun, int]]:
         """Return the unfinished restores, or one of them, with their revisions. A listing reads only the local mirror."""
         items = await self._control.list(RUNNING + restore_id)
-        return [(_CODEC.decode(item.value), item.revision) for item in items]
+        return [(_decode(item.value), item.revision) for item in items]
 
     async def snapshots_in_use(self, bucket: BucketRecord) -> dict[int, str]:
         """Return the snapshots that running restores need, each with the ID of such a restore."""
@@ -245,7 +248,7 @@ class RestoreRecords:
         """Return the restores of a bucket, or one of them, newest first."""
         runs = {run.id: run for run, _ in await self.running(restore_id)}
         for item in await self._control.list(_ended_prefix(bucket) + restore_id):
-            run = _CODEC.decode(item.value)
+            run = _decode(item.value)
             runs[run.id] = run
         newest_first = (runs[name] for name in sorted(runs, reverse=True))
         return [run for run in newest_first if run.bucket_id == bucket.bucket_id]
@@ -283,21 +286,30 @@ class RestoreRecords:
         if bucket is not None:
             prefix = _ended_prefix(bucket)
             ended = replace(run, requester=Requester(run.requester.arn, ""))
-            await self._control.put(prefix + run.id, _CODEC.encode(ended))
+            await self._control.put(prefix + run.id, _encode(ended))
             for item in (await self._control.list(prefix))[:-_KEPT_PER_BUCKET]:
-                old = _CODEC.decode(item.value)
+                old = _decode(item.value)
                 if old.id == run.id:
                     continue
                 if len(old.keys) > 1 or not (old.prefix and old.undo_snapshot in snapshots):
                     await self._control.delete(item.key)
                 elif old.progress.changes or old.progress.failures:
                     old.progress.changes, old.progress.failures = [], []
-                    await self._control.put(item.key, _CODEC.encode(old))
+                    await self._control.put(item.key, _encode(old))
         await self._control.delete(RUNNING + run.id)
 
     async def _swap(self, run: RestoreRun, revision: int) -> bool:
-        key, value = RUNNING + run.id, _CODEC.encode(run)
+        key, value = RUNNING + run.id, _encode(run)
         return await self._control.put(key, value, expected_revision=revision) is not None
+
+
+def _encode(run: RestoreRun) -> bytes:
+    return _CODEC.encode(replace(run, keys=()) if ONE_KEY_MARK in run.id else run)
+
+
+def _decode(value: bytes) -> RestoreRun:
+    run = _CODEC.decode(value)
+    return replace(run, keys=(run.prefix,)) if ONE_KEY_MARK in run.id else run
 
 
 def _ended_prefix(bucket: BucketRecord) -> str:

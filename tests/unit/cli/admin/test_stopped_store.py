@@ -7,7 +7,7 @@ import hashlib
 import json
 import os
 import shlex
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
 import anyio
@@ -131,7 +131,10 @@ def content(directories):
 def files(directories):
     """Return the identity, owner, mode and modification time of everything in the directories."""
     paths = [path for directory in directories for path in (directory, *directory.rglob("*"))]
-    found = {str(path): path.stat() for path in paths}
+    found = {}
+    for path in paths:
+        with suppress(FileNotFoundError):  # A running server has removed it.
+            found[str(path)] = path.stat()
     return {name: (s.st_ino, s.st_uid, s.st_mode, s.st_mtime_ns) for name, s in found.items()}
 
 
