@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import shutil
 from contextlib import closing
 
@@ -18,6 +19,7 @@ from objstore.metadata.sqlite import extent_owners, row_scan
 from objstore.metadata.sqlite.row_verifier import RowVerifier
 from objstore.model.objects import Extent
 from objstore.sqlite import long_read
+from objstore.storage.layout import IDENTITY_NAME
 from objstore.testing import S3Server
 
 KEYS = [f"key-{number:02}" for number in range(12)]
@@ -47,8 +49,12 @@ def store(written, tmp_path, monkeypatch):
 
 @pytest.fixture
 def writer(store):
-    """A connection that stands for the server's."""
-    with closing(apsw.Connection(str(store / "catalog.sqlite"))) as connection:
+    """A connection that stands for the server's. The drive is locked, as by a server."""
+    with (
+        (store / IDENTITY_NAME).open("rb") as identity,
+        closing(apsw.Connection(str(store / "catalog.sqlite"))) as connection,
+    ):
+        fcntl.flock(identity, fcntl.LOCK_EX)
         yield connection
 
 
