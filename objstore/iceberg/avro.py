@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from objstore.iceberg.errors import BadRequest
 
-__all__ = ["listed_paths"]
+__all__ = ["listed_files"]
 
 _BLOCK_BYTES_MAX: Final = 256 * 1024 * 1024
 _DELETED: Final = 2
@@ -19,14 +19,15 @@ _DELETED: Final = 2
 _SIZES: Final = {"null": 0, "boolean": 1, "float": 4, "double": 8}
 
 
-def listed_paths(data: bytes) -> Iterator[str]:
-    """Yield the manifests of a manifest list, or the live data and delete files of a manifest. Raises `BadRequest`."""
+def listed_files(data: bytes) -> Iterator[tuple[str, int | None]]:
+    """Yield the manifests of a manifest list, or the live files of a manifest with their sizes. Raises `BadRequest`."""
     try:
         for record in _records(data):
             if "manifest_path" in record:
-                yield record["manifest_path"].decode()
+                yield record["manifest_path"].decode(), None
             elif record["status"] != _DELETED:
-                yield record["data_file"]["file_path"].decode()
+                file = record["data_file"]
+                yield file["file_path"].decode(), file.get("file_size_in_bytes")
     except ImportError as error:
         raise BadRequest("Its compression needs the extra `parquet` on the server.") from error
     except (

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.iceberg.avro import listed_paths
+from objstore.iceberg.avro import listed_files
 from objstore.iceberg.errors import CatalogError, NotFound, translated
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.metadata.commits import reading
@@ -34,10 +34,14 @@ _FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 _BATCH: Final = 64
 _SEEN_MAX: Final = 100_000
 """Beyond this, a manifest that several table snapshots share is read again."""
+_OVERWRITTEN: Final = (
+    "It was overwritten after the snapshot, and another table may use the new content. "
+    "If none does, restore that key from the snapshot first."
+)
 _URI: Final = re.compile(r"s3[an]?://([^/]+)/(.+)", re.DOTALL)
 
 Lost = dict[bytes, int]
-"""Files outside the table's locations that were deleted or overwritten since the bucket snapshot: their keys and sizes."""
+"""Files outside the table's locations that were deleted since the bucket snapshot: their keys and sizes."""
 
 
 class Incomplete(Exception):
@@ -62,29 +66,35 @@ class References:
         roots = await asyncio.to_thread(_roots, await read_metadata(old, self.table.metadata))
         for is_needed, depth, uris in roots:
             async for lost in self._follow(
-                iter(uris), depth, is_needed=is_needed and not self.allows_incomplete
+                ((uri, None) for uri in uris),
+                depth,
+                is_needed=is_needed and not self.allows_incomplete,
             ):
                 yield lost
 
     async def _follow(
-        self, uris: Iterator[str], depth: int, *, is_needed: bool
+        self, uris: Iterator[tuple[str, int | None]], depth: int, *, is_needed: bool
     ) -> AsyncIterator[Lost]:
         """`depth` is 2 for manifest lists, 1 for manifests, and 0 for files that refer to no others."""
         while batch := await asyncio.to_thread(list, islice(uris, _BATCH)):
-            for uri in (one for one in batch if one not in self._seen):
+            for uri, size in (one for one in batch if one[0] not in self._seen):
                 lost: Lost = {}
                 with _checking(uri, is_needed=is_needed):
-                    source, key = await self._locate(uri, lost, is_used=is_needed or depth > 0)
+                    source, key = await self._locate(
+                        uri, size, lost, is_used=is_needed or depth > 0
+                    )
                     yield lost
                     if depth:
                         if len(self._seen) < _SEEN_MAX:
                             self._seen.add(uri)
-                        paths = listed_paths(await source.read(key, _FILE_BYTES_MAX))
+                        paths = listed_files(await source.read(key, _FILE_BYTES_MAX))
                         async for lost in self._follow(paths, depth - 1, is_needed=is_needed):
                             yield lost
             yield {}
 
-    async def _locate(self, uri: str, lost: Lost, *, is_used: bool) -> tuple[BucketFiles, str]:
+    async def _locate(
+        self, uri: str, size: int | None, lost: Lost, *, is_used: bool
+    ) -> tuple[BucketFiles, str]:
         """Return where a file can be read, and add it to `lost` if it must be restored. Raises `CatalogError`."""
         files, named = self.files, _URI.fullmatch(uri)
         if (
@@ -110,12 +120,15 @@ class References:
             is_here and key.encode() != ICEBERG_CATALOG_KEY and (self.is_dry_run or not is_own)
         )
         if is_kept and (then := await _version(old, key)):
-            if not is_own and (now is None or now.etag != then.etag):
+            if not is_own and now is None:
                 await files.require("PutObject", key)
                 lost[key.encode()] = then.size
+            elif not is_own and now and now.etag != then.etag:
+                raise NotFound(_OVERWRITTEN)
             return old, key
-        if now is None:
-            raise NotFound("It does not exist, and cannot be restored from the snapshot.")
+        if now is None or (not is_own and size not in (None, now.size)):
+            cause = "does not exist" if now is None else "does not have the size in the manifest"
+            raise NotFound(f"It {cause}, and cannot be restored from the snapshot.")
         return files, key
 
 

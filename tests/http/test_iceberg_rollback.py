@@ -225,12 +225,11 @@ def test_files_outside_the_location_return_and_their_neighbors_stay(play, monkey
         for key in (*OUTSIDE, "landing/00", "landing/other"):
             await scene.ok("PUT", key, b"good")
         await scene.ok("DELETE", "snap-1.avro")  # Only the table's history needs it.
-        await add_files(scene, *(f"s3a://box/{key}" for key in (*OUTSIDE, CATALOG_KEY)))
+        await add_files(scene, *(f"s3a://box/{key}" for key in OUTSIDE))
         await client.create("db.later")
-        for key in (*OUTSIDE[1:], "snap-2.avro", "t/m2.avro", "landing/other"):
+        for key in (*OUTSIDE, "snap-2.avro", "t/m2.avro", "landing/other"):
             await scene.ok("DELETE", key)
-        for key in (OUTSIDE[0], "landing/00"):
-            await scene.ok("PUT", key, b"bad")
+        await scene.ok("PUT", "landing/00", b"bad")
         monkeypatch.setattr("objstore.iceberg.rollback._POLL_S", poll_s)
         monkeypatch.setattr("objstore.iceberg.rollback._KEYS_PER_RESTORE", 4)
         for dry_run in (True, False):
@@ -251,7 +250,14 @@ def test_files_outside_the_location_return_and_their_neighbors_stay(play, monkey
 
 
 @pytest.mark.parametrize(
-    "uri", ["s3://box/t/lost", "s3://box/lost", "s3://other/lost", "hdfs://host/file"]
+    "uri",
+    [
+        "s3://box/t/lost",
+        "s3://box/lost",
+        "s3://other/lost",
+        "hdfs://host/file",
+        f"s3://box/{CATALOG_KEY}",
+    ],
 )
 def test_a_missing_file_is_named_and_the_pointer_stays(play, uri):
     async def story(scene, client):
@@ -263,6 +269,33 @@ def test_a_missing_file_is_named_and_the_pointer_stays(play, uri):
         assert (await scene.contents(), await scene.snapshots()) == before
         assert await scene.outcome(snapshot="added", allow_incomplete=True) == "done"
         assert await client.snapshot_ids("db.t") == [1, 2]
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_history", [False, True])
+def test_an_overwritten_file_outside_the_location_keeps_its_new_content(play, is_history):
+    async def story(scene, client):
+        await scene.ok("PUT", "shared", b"old")
+        await add_files(scene, "s3://box/shared")
+        await scene.ok("PUT", "snap-3.avro", manifest_list())
+        await scene.snapshot("later")
+        await client.commit("db.t", appending(4, 3))
+        await scene.ok("PUT", "shared", b"of another table")
+        found = await scene.roll_back(snapshot="later" if is_history else "added")
+        assert found["state"] == ("done" if is_history else "failed")
+        assert ("s3://box/shared. It was overwritten" in found["error"]) != is_history
+        assert (await scene.contents())["shared"] == b"of another table"
+
+    play(story)
+
+
+def test_a_file_that_the_snapshot_lacks_must_have_the_size_in_the_manifest(play):
+    async def story(scene, client):
+        await add_files(scene, "s3://box/late")
+        for body, state in ((b"", "failed"), (b"rows", "done")):
+            await scene.ok("PUT", "late", body)
+            assert await scene.outcome(snapshot="added") == state
 
     play(story)
 

@@ -15,8 +15,12 @@ def manifest_list(*uris: str) -> bytes:
 
 
 def manifest(*uris: str, deleted: tuple[str, ...] = ()) -> bytes:
-    schema = _record("manifest_entry", status="int", data_file=_record("r2", file_path="string"))
-    rows = [long(2 if uri in deleted else 1) + _sized(uri.encode()) for uri in uris + deleted]
+    """Each file is listed with a size of 4 bytes."""
+    file = _record("r2", file_path="string", file_size_in_bytes="long")
+    schema = _record("manifest_entry", status="int", data_file=file)
+    rows = [
+        long(2 if uri in deleted else 1) + _sized(uri.encode()) + long(4) for uri in uris + deleted
+    ]
     return avro_file(schema, len(rows), b"".join(rows))
 
 

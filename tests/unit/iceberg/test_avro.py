@@ -19,7 +19,7 @@ from pyiceberg.partitioning import UNPARTITIONED_PARTITION_SPEC
 from pyiceberg.schema import Schema
 from pyiceberg.typedef import Record
 
-from objstore.iceberg.avro import listed_paths
+from objstore.iceberg.avro import listed_files
 from objstore.iceberg.errors import BadRequest
 from tests.kit.clients.manifests import avro_file, long, manifest
 
@@ -54,19 +54,22 @@ def test_the_live_files_of_pyicebergs_manifests_are_found(tmp_path, monkeypatch,
             writer.add_entry(ManifestEntry.from_args(status=status, data_file=file, **numbers))
     with write_manifest_list(version, listed, 7, None, 1, codec) as list_writer:
         list_writer.add_manifests([writer.to_manifest_file()])
-    assert list(listed_paths((tmp_path / "list").read_bytes())) == [one.location]
-    assert list(listed_paths((tmp_path / "one").read_bytes())) == ["s3://box/é0", "s3://box/é1"]
+    assert list(listed_files((tmp_path / "list").read_bytes())) == [(one.location, None)]
+    assert dict(listed_files((tmp_path / "one").read_bytes())) == {
+        "s3://box/é0": 9,
+        "s3://box/é1": 9,
+    }
 
 
 def test_damage_is_a_bad_request():
     good = manifest("s3://box/a")
     for position in range(len(good)):
         with suppress(BadRequest):
-            list(listed_paths(good[:position] + b"\xff" + good[position + 1 :]))
+            list(listed_files(good[:position] + b"\xff" + good[position + 1 :]))
     endless = avro_file({"type": "array", "items": "null"}, 1, long(1 << 60))
     recursive = avro_file(
         {"type": "record", "name": "r", "fields": [{"name": "a", "type": "r"}]}, 1, b"x" * 999
     )
     for data in (b"", b"{}", good[:-1], endless, recursive):
         with pytest.raises(BadRequest):
-            list(listed_paths(data))
+            list(listed_files(data))
