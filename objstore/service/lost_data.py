@@ -42,9 +42,12 @@ def mark_key(data_id: bytes) -> str:
 
 
 def is_linked_since(extent: Extent, started: int) -> bool:
-    """Return whether an extent may be a name that older data has got since a scrub pass started."""
-    name, origin = extent.data_id, origin_of(extent.data_id, 0)[0]
-    return name != origin and stamp_of(origin) - _SKEW_MS <= started <= stamp_of(name) + _SKEW_MS
+    """Return whether an extent may be a name that data has got since a scrub pass started.
+
+    The time of the origin is ignored: data that was written while the clock was ahead looks newer than the pass.
+    """
+    name = extent.data_id
+    return name != origin_of(name, 0)[0] and started <= stamp_of(name) + _SKEW_MS
 
 
 class LostData:

@@ -178,11 +178,17 @@ def test_renames_cannot_keep_damage_behind_every_walk(store, after_slice, monkey
     assert check_store(directories).is_whole
 
 
-def test_unreadable_data_is_listed_under_its_new_name_and_moves_no_further(store, after_slice):
+@pytest.mark.parametrize("ahead_ms", [0, 600_000])
+def test_unreadable_data_is_listed_under_its_new_name_and_moves_no_further(
+    store, after_slice, ahead_ms
+):
+    """The data is written while the clock is ahead."""
     play, directories = store
 
-    async def write(_web, client):
+    async def write(web, client):
+        web.node.clock.at += ahead_ms
         await client.put("z", BODY)
+        web.node.clock.at -= ahead_ms
         rot(directories[0])
         await client.put("m", BODY)
 
