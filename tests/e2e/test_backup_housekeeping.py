@@ -13,6 +13,7 @@ from objstore.cli.backup import backup
 from objstore.clock import SystemClock
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.manifest import MANIFEST_NAME
+from objstore.integrity.backup.restore import restore_backup
 from tests.e2e.test_backup_damage import folders, make_store, run
 
 pytestmark = pytest.mark.system
@@ -146,3 +147,11 @@ def test_a_failed_trial_restore_removes_nothing(night, store, tmp_path, monkeypa
     monkeypatch.setattr(shutil, "copyfile", full)
     code, errors = run(backup, store, "--to", tmp_path, "--keep", 1, "--trial-restore", tmp_path)
     assert (code, "trial restore: " in errors, folders(tmp_path)[0]) == (1, True, old), errors
+
+
+def test_a_restore_reads_the_copy_of_a_damaged_manifest(night, tmp_path):
+    folder = night()
+    (folder / MANIFEST_NAME).write_bytes(b"{")
+    restored = restore_backup(folder, [tmp_path / "restored"])
+    assert (restored.warnings, restored.unreadable) == ([], [])
+    assert [f"{MANIFEST_NAME} is damaged" in one for one in restored.replica_warnings] == [True]

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from objstore.clock import SystemClock
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.integrity.backup.manifest import (
+    MANIFEST_COPY,
     MANIFEST_NAME,
     OWN_NAME,
     UNFINISHED,
@@ -170,7 +171,7 @@ def _is_leftover(path: Path) -> bool:
 
     def is_own(entry: Path) -> bool:
         if not entry.name.isdigit():
-            return is_own_name(entry.name)
+            return is_own_name(entry.name) or entry.name == MANIFEST_COPY
         names = {inner.name for inner in entry.iterdir()}
         return names <= {PACKS_NAME, "origins"} or any(map(is_own_name, names))
 

@@ -28,6 +28,7 @@ from objstore.storage.publish import replace_file
 
 __all__ = [
     "DAMAGED_SHARD",
+    "MANIFEST_COPY",
     "MANIFEST_NAME",
     "OWN_NAME",
     "UNFINISHED",
@@ -39,6 +40,7 @@ __all__ = [
 ]
 
 MANIFEST_NAME: Final = "objstore-backup.json"
+MANIFEST_COPY: Final = "objstore-backup.copy.json"
 FORMAT_VERSION: Final = 2
 """Version 1 has each catalog as a SQLite file, and version 2 as packs."""
 OWN_NAME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ")
@@ -110,14 +112,15 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
 def write_manifest(folder: Path, manifest: BackupManifest) -> None:
     """Write the manifest durably, which completes the backup. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
-    with writing(folder / MANIFEST_NAME):
-        replace_file(folder / MANIFEST_NAME, data)
+    for name in (MANIFEST_NAME, MANIFEST_COPY):
+        with writing(folder / name):
+            replace_file(folder / name, data)
 
 
-def read_manifest(folder: Path) -> BackupManifest:
+def read_manifest(folder: Path, name: str = MANIFEST_NAME) -> BackupManifest:
     """Raises `StartupError` if the manifest is missing, damaged or from a newer version."""
     try:
-        data = (folder / MANIFEST_NAME).read_bytes()
+        data = (folder / name).read_bytes()
     except OSError as error:
         is_unfinished = folder.suffix == UNFINISHED
         found = backups_in(folder.parent if is_unfinished else folder)
@@ -139,7 +142,7 @@ def read_manifest(folder: Path) -> BackupManifest:
         return msgspec.json.decode(data, type=BackupManifest)
     except (msgspec.DecodeError, UnicodeError) as error:
         raise StartupError(
-            f"{folder / MANIFEST_NAME} is damaged: {error}", next_step="restore another backup"
+            f"{folder / name} is damaged: {error}", next_step="restore another backup"
         ) from error
 
 

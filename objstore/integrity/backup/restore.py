@@ -32,6 +32,8 @@ from objstore.integrity.backup.linked_shards import (
 )
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
+    MANIFEST_COPY,
+    UNFINISHED,
     BackupManifest,
     SavedDrive,
     read_manifest,
@@ -86,7 +88,7 @@ def restore_backup(
     progress: Callable[[int, int], None] = lambda *_: None,
 ) -> Restored:
     """Restore a backup into empty directories. `as_new` gives the store a new ID. Blocks. Raises `StartupError`."""
-    manifest = read_manifest(folder)
+    manifest, notes = _intact_manifest(folder)
     _require_catalog(folder, manifest)
     places = _places(folder, manifest, directories)
     _require_empty(directories)
@@ -116,7 +118,18 @@ def restore_backup(
             f"the backup cannot be restored: {error}",
             next_step="fix that, empty the directories, and restore again",
         ) from error
-    return restored
+    return restored._replace(replica_warnings=restored.replica_warnings + notes)
+
+
+def _intact_manifest(folder: Path) -> tuple[BackupManifest, list[str]]:
+    """Return the manifest, or else its copy and a warning. An unfinished backup is never read through the copy."""
+    try:
+        return read_manifest(folder), []
+    except StartupError as error:
+        with suppress(StartupError):
+            if folder.suffix != UNFINISHED:
+                return read_manifest(folder, MANIFEST_COPY), [error.causes[0]]
+        raise
 
 
 def _places(
