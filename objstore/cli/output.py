@@ -130,13 +130,16 @@ def _option(name: str, value: object) -> Iterator[str]:
 
 
 def _quoted(value: object) -> str:
-    """Escapes of unprintable characters work only in `$'...'`. A shell would cut a word at NUL, so that becomes a placeholder."""
+    """Unprintable characters need `printf`, because dash lacks `$'...'`. A shell would cut a word at NUL."""
     text = str(value)
     if "\0" in text:
         return "<a name with NUL, which only the console and the admin API accept>"
     if text.isprintable():
         return shlex.quote(text)
-    return "$'" + "".join(f"\\x{byte:02x}" for byte in text.encode(errors="surrogateescape")) + "'"
+    data = text.encode(errors="surrogateescape")
+    escaped = re.sub(rb"[^\w ./]", lambda one: b"\\%03o" % one[0][0], data).decode()
+    # A command substitution would drop a final newline.
+    return f"$'{escaped}'" if text.endswith("\n") else f"\"$(printf '{escaped}')\""
 
 
 def show_progress(line: str = "") -> bool:

@@ -189,3 +189,15 @@ def test_the_printed_commands_undo_the_deletions(pitr, env, s3, bucket):
         words = subprocess.check_output(["bash", "-c", script], text=True).split("\0")[:-1]
         CliRunner().invoke(cli, words, env=env, catch_exceptions=False)
         assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == key.encode()
+
+
+def test_a_restore_of_one_key_fails_only_if_the_key_is_unknown(pitr, server, env, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket=bucket, Key="kept", Body=b"x")
+    s3.put_object(Bucket=bucket, Key="gone", Body=b"x")
+    s3.delete_object(Bucket=bucket, Key="gone")
+    at = json.loads(pitr("list", "--json").stdout)["at"]
+    for key, code in (("gone", 0), ("gone", 0), ("kept", 0), ("typo", 1)):
+        words = ["pitr", "restore", bucket, "--key", key, "--at", at, "--url", server.endpoint_url]
+        done = CliRunner().invoke(cli, words, env=env, standalone_mode=False)
+        assert (done.return_value, "Check its spelling" in done.stderr) == (code, bool(code))

@@ -33,14 +33,12 @@ def test_one_key_is_restored_and_undone_alone(run, monkeypatch, source):
         (deleted,) = await client.deleted_keys()
         then = {"at": "", "snapshot": snapshot} if source == "snapshot" else {"at": deleted["at"]}
 
-        raised = []
+        required, require = [], FeatureGate.require
         with monkeypatch.context() as patch:
-            patch.setattr(
-                FeatureGate, "_raise_to", lambda *arguments, **_: raised.append(arguments)
-            )
+            patch.setattr(FeatureGate, "require", lambda g, f: required.append(f) or require(g, f))
             dry_run = await client.restore(key="a/1", dry_run=True, **then)
-        assert (counts(dry_run), dry_run["key"], raised) == ({"restored": 1}, "a/1", [])
-        assert "restored" not in counts(await client.restore(key="a/", **then))
+        assert (counts(dry_run), dry_run["key"], required) == ({"restored": 1}, "a/1", [])
+        assert (await client.restore(key="a/", **then))["scanned"] == 0
         for wrong in ({"key": ""}, {"key": "a/1", "prefix": "a"}, {"key": "é" * 513}):
             assert (await client.restore(**wrong, **then))["code"].startswith("Invalid")
         assert await client.contents() == LATER

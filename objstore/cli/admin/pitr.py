@@ -16,7 +16,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, command_group, duration, option_group
-from objstore.cli.output import echo_response, echo_row, show_progress, suggest, with_store
+from objstore.cli.output import echo, echo_response, echo_row, show_progress, suggest, with_store
 from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
@@ -164,7 +164,11 @@ async def run_restore(
     if run.state == "done" and not (run.restored or run.failed or run.snapshot):
         hint = f"To get a deleted object back, run `{suggest('pitr list', run.bucket)}`. It shows the time to restore to."
         click.echo(hint, err=True)
-    return int(not no_wait and (run.state != "done" or run.failed + run.skipped > 0))
+    if is_unknown := run.key and run.state == "done" and not run.scanned:
+        echo(
+            "The key exists neither now nor in the state to restore. Check its spelling.", err=True
+        )
+    return int(not no_wait and bool(run.state != "done" or run.failed + run.skipped or is_unknown))
 
 
 @admin_command(

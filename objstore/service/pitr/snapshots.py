@@ -57,7 +57,9 @@ class SnapshotScan:
                 view, prefix=run.prefix, after=after, limit=PAGE_KEYS
             )
             keys, is_last = [row[0] for row in page.rows], page.next_after is None
-        return await asyncio.gather(*(self._history(ObjectKey(key)) for key in keys)), is_last
+        found = await asyncio.gather(*(self._history(ObjectKey(key)) for key in keys))
+        # A single key that exists in neither state is probably mistyped, and must not count as unchanged.
+        return [one for one in found if len(run.keys) != 1 or one != KeyHistory(one.key)], is_last
 
     async def _history(self, key: ObjectKey) -> KeyHistory:
         run = self._run

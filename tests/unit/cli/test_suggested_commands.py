@@ -99,13 +99,16 @@ def test_a_hint_gets_only_options_that_its_command_accepts(given, command, added
         )
 
 
-@pytest.mark.parametrize("name", ["-x", "--", "a b", "it's `id` $(id) *", "a\nb\x1b", "é\u202e"])
+@pytest.mark.parametrize(
+    "name", ["-x", "--", "a b", "it's `id` $(id) *", "a\nb\x1b", "é\u202e", "-\xa01%s\\", "a\n"]
+)
 def test_a_shell_passes_any_name_to_the_command(name):
     with click.Context(cli) as context:
         context.params = {"url": "http://me:secret@host:1", "data": ("-my data",)}
         line = suggest("snapshot restore", "box", name, prefix=name, dry_run=True, no_wait=False)
-        script = f"objstore-node() {{ printf '%s\\0' \"$@\"; }}; {line}"
-        words = subprocess.check_output(["bash", "-c", script]).decode().split("\0")[2:-1]
+        script = line.replace("objstore-node", "printf '%s\\0'", 1)
+        shell = "bash" if name.endswith("\n") else "sh"
+        words = subprocess.check_output([shell, "-c", script]).decode().split("\0")[2:-1]
         command = cli.get_command(context, "snapshot").commands["restore"]
         given = command.make_context("restore", words).params
     assert line.isprintable()
