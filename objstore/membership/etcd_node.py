@@ -52,6 +52,7 @@ from objstore.config.settings import ClusterSettings
 from objstore.membership.admission import Admission
 from objstore.membership.control_directory import ControlDirectory, control_task
 from objstore.membership.control_location import has_member
+from objstore.membership.diagnosis import Problem
 from objstore.membership.recovery import Seat
 from objstore.membership.removal import node_address
 from objstore.model.errors import (
@@ -344,12 +345,26 @@ class EtcdNode:
         return {str(member): member in parts and parts[member].is_serving for member in members}
 
     async def _members_and_parts(self) -> tuple[Sequence[NodeAddress], Reports]:
-        parts = await self.parts(list(self._nodes))
+        parts = dict(await self.parts(list(self._nodes)))
+        for node in await self._hanging(parts):
+            parts[node] = replace(parts[node], is_serving=False)
         try:
             members = await self.members()
         except Unavailable:
             members = first_members(self._nodes)
         return members, parts
+
+    async def hanging_members(self) -> list[Problem]:
+        parts = {} if self._is_foreign else await self.parts(list(self._nodes))
+        text = "its etcd member runs but does not respond. If that lasts, restart the node"
+        hanging = await self._hanging(parts)
+        return [Problem(name="etcd-member", text=text, nodes=(str(node),)) for node in hanging]
+
+    async def _hanging(self, parts: Reports) -> list[NodeAddress]:
+        """A node only knows that its member has started and not exited."""
+        serving = {node.member_url: node for node, part in parts.items() if part.is_serving}
+        responding = await running_versions(serving, self._calling)
+        return [node for url, node in serving.items() if url not in responding]
 
     async def plan(self) -> MemberPlan:
         """Return the rules for the current nodes. Reads only the mirror."""

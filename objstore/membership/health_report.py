@@ -57,9 +57,9 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         return self.health in {"healthy", "healing"}
 
     def is_ready(self) -> bool:
-        """Return whether all nodes respond and are ready, and no check has failed."""
+        """Return whether all nodes respond and are ready, reads and writes work, and no check has failed."""
         is_blocked = any(one.is_blocking for one in self.problems)
-        return not is_blocked and not self.problem("nodes", UNKNOWN)
+        return not is_blocked and not self.problem("nodes", "reads", "writes", UNKNOWN)
 
 
 HEALTH: Final = Method[None, HealthReport]("cluster.health", 25.0)

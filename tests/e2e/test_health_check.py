@@ -105,6 +105,15 @@ def test_a_user_without_the_cluster_secret_gets_the_report_of_all_nodes():
         assert (done.returncode, len(document["nodes"]), document["problems"]) == (0, 3, [])
         assert document.keys() == json.loads(store.ask("status", "--json").stdout).keys()
 
+        pid = store.processes[1].pid
+        (etcd,) = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+        os.kill(etcd, signal.SIGSTOP)
+        try:
+            store.alarm("its etcd member runs but does not respond")
+            assert "Any one machine" not in store.ask("status").stdout
+        finally:
+            os.kill(etcd, signal.SIGCONT)
+
         # This also holds before the other nodes have noticed the silence.
         with store.frozen(2):
             assert store.admin(0, "health?is_brief=true")["health"] not in {"healthy", "healing"}

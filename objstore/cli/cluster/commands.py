@@ -51,8 +51,8 @@ Below the table it lists nodes that are not ready, settings and versions that di
 policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. The last line says
 whether the cluster survives the loss of any one node, or of any two.
 
-Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, or a check could not be
-made; 2 the node cannot be reached.
+Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, reads or writes fail, or a
+check could not be made; 2 the node cannot be reached.
 
 \b
 Examples:

@@ -151,6 +151,8 @@ def print_status(status: ClusterStatus, *, is_json: bool, is_strict: bool) -> in
         echo_json(status.json())
     for line in [] if is_json else status.lines():
         echo(with_store(line))
+    if status.is_ready() and not (is_strict or is_json or status.is_healthy()):
+        echo("The nodes serve requests. Only --strict exits with 1 for these problems.", err=True)
     return 0 if (status.is_healthy() if is_strict else status.is_ready()) else 1
 
 

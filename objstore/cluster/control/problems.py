@@ -47,11 +47,11 @@ ROLLED_BACK: Final = (
 )
 BEHIND: Final = (
     "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "
-    "them: check its connections to etcd and to the other nodes, and see `objstore-node cluster status`"
+    "them: check its connections to etcd and to the other nodes, and see `cluster status` on its peer port"
 )
 NO_LEASE: Final = (
     "this node cannot confirm its copy of buckets, users and keys with a majority of the nodes or with etcd, and serves no "
-    "requests until it can: see `objstore-node cluster status`"
+    "requests until it can: see `cluster status` on its peer port"
 )
 NO_MAJORITY: Final = (
     ". It is not connected to a majority: start the other nodes, or check the network"

@@ -175,6 +175,7 @@ class ClusterBackend(Backend):
         self.diagnosis.store_checks |= {
             "the rebalance": self.changes.problems,
             "earlier recoveries": partial(emptied_partitions, self.control),
+            "the members of etcd": self.etcd.node.hanging_members,
             "the drives": partial(drive_problems, self.inventory),
         }
         self.changes.register(peers.router)

@@ -81,7 +81,13 @@ def test_resume_changes_only_the_throttle_of_a_paused_rebalance(monkeypatch, bef
 
 @pytest.mark.parametrize(
     ("name", "codes"),
-    [(None, [0, 0]), ("scrub", [0, 1]), ("directories", [0, 1]), ("unknown", [1, 1])],
+    [
+        (None, [0, 0]),
+        ("scrub", [0, 1]),
+        ("directories", [0, 1]),
+        ("unknown", [1, 1]),
+        ("writes", [1, 1]),
+    ],
 )
 def test_only_a_strict_status_fails_for_warnings(monkeypatch, name, codes) -> None:
     found = conclude(ClusterStatus(problems=[Problem(name=name, text="cause")] if name else []))
