@@ -42,6 +42,11 @@ class Subject:
             part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
         )
         monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
+        self.hanging = ""
+        monkeypatch.setattr("objstore.membership.etcd_node.running_versions", self._responding)
+
+    async def _responding(self, urls, _tls):
+        return set(urls) - {node_address(f"{name}:9002").member_url for name in self.hanging}
 
     def record(self, storage, removed="", gateways="", **out):
         self.peers.roster.has_cluster = True
@@ -114,6 +119,14 @@ def test_a_drain_lacks_a_member_until_the_successor_has_joined(tmp_path, monkeyp
     assert asyncio.run(subject.node.missing()) == ()
     subject.record("abcd", d=DRAINED)
     assert asyncio.run(subject.node.missing()) == ("b:9002",)
+
+
+def test_a_member_that_hangs_is_missing_and_a_problem(tmp_path, monkeypatch) -> None:
+    subject = Subject(tmp_path, monkeypatch)
+    subject.members, subject.hanging = "acd", "c"
+    subject.record("abcd")
+    assert "c:9002" in asyncio.run(subject.node.missing())
+    assert [one.nodes for one in asyncio.run(subject.node.hanging_members())] == [("c:9002",)]
 
 
 def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
