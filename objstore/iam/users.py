@@ -191,7 +191,7 @@ class UserActions:
     # --- keys
 
     async def create_access_key(self, call: IamCall) -> Answer:
-        """AWS lacks `Repeatable`: whoever may add a key for the user can get such a key again, by naming its `AccessKeyId`."""
+        """AWS lacks `Repeatable`: a caller who may create keys for the user gets such a key again by its `AccessKeyId`."""
         held = await self._key_holder(call)
         if call.parameters.get("Repeatable") == "true" and call.parameters.get("AccessKeyId"):
             key = named_key(call, held.record)

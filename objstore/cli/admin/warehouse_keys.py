@@ -1,6 +1,6 @@
 """The user and the keys of `warehouse add`.
 
-The secret key is random. The server shows it again to whoever may add a key for the user, so a repeated command prints the
+The secret key is random. The server shows it again to anyone who may create keys for the user, so a repeated command prints the
 same pair. Release 0.3.0 derived it from the caller's secret key. Such a key keeps working, with a warning, until it is removed.
 """
 
@@ -127,7 +127,7 @@ async def warn_of_derived_keys(client: api.Client, bucket: str) -> None:
         for access_key in (key for origin, key in await _keys(client, name) if origin == "derived"):
             echo(
                 f"Warning: the secret of the key {access_key} was derived from an administrator's secret key. "
-                "Whoever knows that one can compute it, even after it has changed. To replace the key, give the clients "
+                "Anyone who knows that secret key can compute it, even after a rotation. To replace the key, give the clients "
                 f"the settings of `{suggest('warehouse add', bucket, new_key=True)}`, "
                 f"and then run `{suggest('key remove', name, access_key)}`.",
                 err=True,

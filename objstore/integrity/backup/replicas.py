@@ -28,10 +28,10 @@ from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
 
-__all__ = ["mend_catalog", "mend_control", "mend_root_keys"]
+__all__ = ["repair_catalog", "repair_control", "repair_root_keys"]
 
 
-def mend_root_keys(directories: Collection[Path]) -> Iterator[str]:
+def repair_root_keys(directories: Collection[Path]) -> Iterator[str]:
     """Give all directories the most common valid root keys, since a server reads the first copy. Yield warnings."""
     files = {
         at: (at / ROOT_KEYS_FILE).read_bytes()
@@ -50,7 +50,7 @@ def mend_root_keys(directories: Collection[Path]) -> Iterator[str]:
             yield f"a damaged {ROOT_KEYS_FILE} was replaced with another copy in {directory}"
 
 
-def mend_control(drives: Mapping[DriveId, Path], databases: DatabaseCheck) -> bool:
+def repair_control(drives: Mapping[DriveId, Path], databases: DatabaseCheck) -> bool:
     """Replace the damaged and missing replicas of the control store. Return whether the intact ones were a minority."""
     intact = {
         drive: directory
@@ -69,7 +69,7 @@ def mend_control(drives: Mapping[DriveId, Path], databases: DatabaseCheck) -> bo
     return 0 < len(members) >= 2 * len(members & intact.keys())
 
 
-def mend_catalog(
+def repair_catalog(
     layout: StoreLayout,
     drives: Mapping[DriveId, Path],
     databases: DatabaseCheck,

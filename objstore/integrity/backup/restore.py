@@ -40,7 +40,7 @@ from objstore.integrity.backup.manifest import (
 )
 from objstore.integrity.backup.packs import PACKS_NAME
 from objstore.integrity.backup.pause import pause_restored_store
-from objstore.integrity.backup.replicas import mend_catalog, mend_control, mend_root_keys
+from objstore.integrity.backup.replicas import repair_catalog, repair_control, repair_root_keys
 from objstore.integrity.backup.shards import copy_shard, is_full
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import DatabaseCheck, check_databases
@@ -216,7 +216,7 @@ def _verified(
         )
     drives = {drive.drive_id: directory for drive, directory in places.items()}
     databases = check_databases(layout, drives)
-    is_minority = mend_control(drives, databases)
+    is_minority = repair_control(drives, databases)
     damaged = _damaged_files(folder, manifest, databases, faults)
     # A fault of the packs can be in a column without a checksum, which only a majority of intact replicas would correct.
     if databases.has_loss or 2 * sum(map(bool, faults.values())) >= max(1, len(faults)):
@@ -237,12 +237,12 @@ def _verified(
         lost += missing_objects(layout, drives, slots, databases.applied)
     except (ObjstoreError, *READ_ERRORS) as error:
         warnings.append(f"the shards cannot be compared with the catalog ({error})")
-    if mend_catalog(layout, drives, databases, faults) or is_minority:
+    if repair_catalog(layout, drives, databases, faults) or is_minority:
         warnings.append(
             "most replicas of the catalog or the control store are missing or damaged: the store was restored from the "
             "others, which may lack writes"
         )
-    warnings += mend_root_keys(directories)
+    warnings += repair_root_keys(directories)
     known = set(map(printable, manifest.unreadable))
     return restored._replace(
         # Earlier versions recorded too low a run number when the server restarted during the backup.
