@@ -17,9 +17,12 @@ from objstore.cli.errors import print_startup_error
 from objstore.cli.options import Parsed, duration, hidden_flag, json_option, option_group
 from objstore.cli.output import echo, format_size, json_result, show_progress
 from objstore.clock import SystemClock
+from objstore.config.minio.variables import MinioVariables
+from objstore.config.minio.volumes import expand
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
-from objstore.importer.options import ImportOptions, Location
+from objstore.importer.minio.encryption import Secrets
+from objstore.importer.options import ImportOptions, Location, MinioDrives
 from objstore.importer.report import Report
 from objstore.model.startup import StartupError
 from objstore.outbound.credentials import ProviderChain
@@ -34,10 +37,10 @@ _FLAGS: Final = {
     "--dry-run": "Count what would be copied, and list known obstacles. Change nothing.",
     "--watch": "Repeat the import until it is interrupted.",
     "--verify": "Compare content, metadata, tags and locks instead of copying, and list each difference.",
-    "--deep": "With --verify, download every original. Otherwise, reread the tags and locks of all versions.",
+    "--deep": "With --verify or --dry-run, read every original. Otherwise, reread the tags and locks of all versions.",
     "--overwrite": "Replace or hide what others wrote at the destination, and repair the differences that --verify found.",
     "--no-delete": "Keep imported versions that were deleted at the source.",
-    "--no-configuration": "Copy no bucket configurations besides versioning and the object lock switch.",
+    "--no-configuration": "Copy no bucket configurations besides versioning and object lock, and no users from drives.",
     "--force-configuration": "Also apply bucket configurations to a destination that holds other objects.",
     "--ignore-etags": "Do not treat the source's ETags as MD5 digests.",
     "--source-anonymous": "Read the source without credentials.",
@@ -50,8 +53,8 @@ _with_flags: Final = option_group(
 )
 
 
-@click.command("import", short_help="Copy an S3 server, a bucket or a directory into objstore.")
-@click.argument("source")
+@click.command("import", short_help="Copy an S3 server, MinIO's drives or a directory.")
+@click.argument("source", nargs=-1, required=True)
 @click.option(
     "--to",
     required=True,
@@ -121,7 +124,7 @@ _with_flags: Final = option_group(
 )
 @json_option
 def import_(
-    source: str,
+    source: tuple[str, ...],
     to: str,
     include: tuple[str, ...],
     report: Path | None,
@@ -134,6 +137,9 @@ def import_(
     SOURCE is a directory, or an S3 endpoint such as http://minio:9000, optionally with /BUCKET or /BUCKET/PREFIX. Run the same
     command again to resume, or to copy what has changed.
 
+    SOURCE can also be all drives of a stopped MinIO, in any order. They are only read, and their users and policies are imported
+    too. Set MINIO_ROOT_USER, MINIO_ROOT_PASSWORD and MINIO_KMS_SECRET_KEY as MinIO had them.
+
     The source's keys are read from SOURCE_ACCESS_KEY, SOURCE_SECRET_KEY and SOURCE_SESSION_TOKEN. Without them, AWS credentials
     are used if there are any. The destination's keys are read from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else
     OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY.
@@ -142,16 +148,17 @@ def import_(
     130 if it was interrupted.
 
     \b
+      objstore-node import /mnt/disk1 /mnt/disk2 --to http://new:9000
       objstore-node import http://minio:9000 --to http://new:9000 --watch
       objstore-node import http://minio:9000 --to http://new:9000 --verify
       objstore-node import https://s3.amazonaws.com --to http://new:9000
       objstore-node import ./files --to http://new:9000/files
     """  # noqa: D301 - what click reads
-    options = _options(source, to, given)
-    display = _Display(options)
-    results = display.report = Report(report, include, display.show)
-    results.shows_all = options.verify
     try:
+        options = _options(source, to, given)
+        display = _Display(options)
+        results = display.report = Report(report, include, display.show)
+        results.shows_all = options.verify
         _run(options, display)
     except StartupError as error:
         return print_startup_error(error, "objstore-node cannot import:")
@@ -184,13 +191,8 @@ def _run(options: ImportOptions, display: _Display) -> None:
     uvloop.run(main())
 
 
-def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
-    if given["verify"] and (given["watch"] or given["dry_run"] or given["iam"]):
-        raise click.UsageError("--verify cannot be combined with --watch, --dry-run or --iam")
-    if given["watch"] and given["dry_run"]:
-        raise click.UsageError("--watch cannot be combined with --dry-run")
-    if given["force_configuration"] and given["no_configuration"]:
-        raise click.UsageError("--force-configuration cannot be combined with --no-configuration")
+def _options(sources: tuple[str, ...], to: str, given: dict[str, Any]) -> ImportOptions:
+    _check_flags(given)
     ca_pem = "\n".join(_pem(path) for path in given.pop("ca"))
     side = "DESTINATION" if os.environ.get("DESTINATION_ACCESS_KEY") else "OBJSTORE_ROOT"
     destination = _location(to, side, given.pop("region"), ca_pem)
@@ -199,6 +201,9 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
             "set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's root keys"
         )
     region, chain = given.pop("source_region"), _source_chain(given)
+    if drives := _drives(sources, destination, given):
+        return ImportOptions(source=drives, destination=destination, **given)
+    source = sources[0]
     if "://" not in source:
         return ImportOptions(
             source=_directory(source, destination), destination=_as_folder(destination), **given
@@ -217,6 +222,47 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
     ):
         raise click.UsageError("SOURCE and --to are the same")
     return ImportOptions(source=origin, destination=destination, **given)
+
+
+def _check_flags(given: dict[str, Any]) -> None:
+    if given["verify"] and (given["watch"] or given["dry_run"] or given["iam"]):
+        raise click.UsageError("--verify cannot be combined with --watch, --dry-run or --iam")
+    if given["watch"] and given["dry_run"]:
+        raise click.UsageError("--watch cannot be combined with --dry-run")
+    if given["force_configuration"] and given["no_configuration"]:
+        raise click.UsageError("--force-configuration cannot be combined with --no-configuration")
+
+
+def _drives(sources: tuple[str, ...], to: Location, given: dict[str, Any]) -> MinioDrives | None:
+    """Return MinIO's drives, or None if the source is one URL or one ordinary directory."""
+    from objstore.importer.minio.drives import is_drive  # noqa: PLC0415 - `--help` does not need it
+
+    is_local = all(text and "://" not in text for text in sources)
+    if len(sources) == 1 and (to.bucket or not is_local):
+        return None
+    if to.bucket or not is_local:
+        raise click.UsageError(
+            "several sources must be the directories of MinIO's drives, and --to then names no bucket; "
+            "select buckets with --include 'BUCKET/*'"
+        )
+    try:
+        names = [name for text in sources for name in (expand(text) if "..." in text else [text])]
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    paths = tuple(sorted({Path(name).resolve() for name in names}))
+    if len(paths) == 1 and not is_drive(paths[0]):
+        return None
+    if given["watch"]:
+        raise click.UsageError("--watch follows a running MinIO, so it needs MinIO's URL")
+    variables = MinioVariables(os.environ)
+    user = variables.secret("MINIO_ROOT_USER") or variables.secret("MINIO_ACCESS_KEY")
+    password = variables.secret("MINIO_ROOT_PASSWORD") or variables.secret("MINIO_SECRET_KEY")
+    secrets = Secrets(
+        user or os.environ.get("SOURCE_ACCESS_KEY", ""),
+        password or os.environ.get("SOURCE_SECRET_KEY", ""),
+        variables.text("MINIO_KMS_SECRET_KEY"),
+    )
+    return MinioDrives(paths, secrets)
 
 
 def _source_chain(given: dict[str, Any]) -> ProviderChain | None:
@@ -245,7 +291,10 @@ def _directory(source: str, destination: Location) -> Path:
     if reason := internal_format(Path(source).resolve()):
         raise click.UsageError(f"this directory cannot be imported: {reason}")
     if not destination.bucket:
-        raise click.UsageError("name the bucket for the directory: --to URL/BUCKET")
+        raise click.UsageError(
+            "name the bucket for the directory: --to URL/BUCKET. For MinIO's drives, name each directory that has .minio.sys, "
+            "as a user who can read it"
+        )
     return Path(source).resolve()
 
 

@@ -11,7 +11,7 @@ from objstore.importer.context import Context
 from objstore.importer.journal import Work
 from objstore.importer.key_import import BucketPair, KeyImport
 from objstore.importer.preflight import require_other_bucket
-from objstore.importer.records import ItemError, Source, Version
+from objstore.importer.records import BucketSource, ItemError, Source, Version
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.scheduler import Job, Scheduler
 from objstore.importer.transfer import Transfer
@@ -44,12 +44,12 @@ class BucketPass:
             context.report,
         )
         self._source, self._destination = source, destination
-        self._remote = source if isinstance(source, RemoteBucket) else None
-        self._filter_name = self._remote.name if self._remote else self.name
+        self._bucket = source if isinstance(source, BucketSource) else None
+        self._filter_name = self._bucket.name if self._bucket else self.name
         self._has_listing = has_listing
         self._is_read_only = self._options.is_read_only
         shared = self._journal, self._report, context.retry
-        self._setup = BucketSetup(self._remote, destination, *shared, self._options, context.clock)
+        self._setup = BucketSetup(self._bucket, destination, *shared, self._options, context.clock)
         trusts_etags = not (self._options.ignore_etags or self._options.deep)
         comparer = Comparer(source, destination, context.throttle, trusts_etags)
         transfer = Transfer(context, source, destination)
@@ -62,18 +62,19 @@ class BucketPass:
 
     async def scan(self) -> None:
         """List both sides and queue the keys that need work."""
-        if self._remote:
-            await inspect_bucket(self._remote, self._context.retry)
+        if self._bucket:
+            await inspect_bucket(self._bucket)
+            self._pair.is_versioned = bool(self._bucket.versioning)
         try:
-            await inspect_bucket(self._destination, self._context.retry)
+            await inspect_bucket(self._destination)
         except OutboundError as error:
             if error.code != "NoSuchBucket":
                 raise
             self._pair.exists = False
             if self._options.verify:
                 self._report.fail(self.name, b"", "the bucket is missing", differences=["missing"])
-        if self._remote and self._pair.exists and self._has_listing:
-            await require_other_bucket(self._remote, self._destination, self._context.retry)
+        if isinstance(self._bucket, RemoteBucket) and self._pair.exists and self._has_listing:
+            await require_other_bucket(self._bucket, self._destination, self._context.retry)
         await self._list_source()
         if not self._pair.exists and not self._is_read_only:
             await self._setup.create()
@@ -129,14 +130,14 @@ class BucketPass:
         except (OutboundError, ItemError) as error:
             if not last:
                 raise
-            if self._remote:  # Its older versions may be on the missing page.
+            if self._bucket:  # Its older versions may be on the missing page.
                 self._journal.drop_listed(self.name, last)
             self._report.fail(
                 self.name, b"", f"the listing is incomplete, so nothing is deleted: {error}"
             )
             return
         self._pair.is_complete = True
-        if self._remote and self._remote.versioning is None and not self._remote.lists_versions:
+        if self._bucket and self._bucket.versioning is None and not self._bucket.lists_versions:
             self._report.warn(
                 self.name,
                 b"",

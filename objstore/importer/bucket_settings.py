@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from objstore.importer.bucket_lifecycle import translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
-from objstore.importer.remote import UNSUPPORTED, RemoteBucket
-from objstore.importer.retry import Retry, is_outage
+from objstore.importer.records import BucketSource, Setting
+from objstore.importer.remote import RemoteBucket
+from objstore.importer.retry import Retry
 from objstore.model.key_ids import key_name, names_default_key
-from objstore.model.lifecycle import MinimumSize
-from objstore.outbound.errors import OutboundError
 from objstore.policy.document import compile_bucket_policy
-from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 
 __all__ = [
-    "Setting",
     "may_replicate_deletions",
-    "read_document",
     "read_setting",
     "translated_setting",
 ]
@@ -40,69 +36,26 @@ _CONTENT: Final = {
     "requestPayment": b">Requester</Payer>",
 }
 """Text that shows that a response is such a configuration, and not an empty one."""
-_MINIO_HOST_ID: Final = re.compile(r"[0-9a-f]{64}")
-"""Identifies MinIO behind a proxy that replaces the `Server` header."""
-_AFTER_ALGORITHM: Final = re.compile(rb"(?=<BlockedEncryptionTypes>|</Rule>)")
 _KEY_ID: Final = re.compile(rb"<KMSMasterKeyID>([^<]*)</KMSMasterKeyID>")
 
 
-class Setting(NamedTuple):
-    """One configuration of a bucket. Its body is empty if the bucket has none."""
-
-    body: bytes = b""
-    minimum_size: str = ""
-    """The header of a lifecycle configuration, unless it has the default value."""
-    server: str = ""
-    warnings: tuple[str, ...] = ()
-    """What the translation changed."""
-
-
-async def read_document(bucket: RemoteBucket, name: str, retry: Retry) -> Setting | None:
-    """Return a subresource as the server sends it, or None if access is denied."""
-
-    async def read() -> Setting | None:
-        try:
-            response = await bucket.client.request("GET", bucket.name, query={name: ""})
-        except OutboundError as error:
-            if error.code == "AccessDenied":
-                return None
-            is_absent = error.status == 404 and error.code != "NoSuchBucket"
-            if is_absent or (
-                error.status in UNSUPPORTED and not is_outage(error) and not error.retryable
-            ):
-                return Setting()
-            raise
-        size, server = (response.headers.get(one, "") for one in (MINIMUM_SIZE_HEADER, "server"))
-        if _MINIO_HOST_ID.fullmatch(response.headers.get("x-amz-id-2", "")):
-            server = "MinIO"
-        body = response.body
-        # `server` omits this default. The journal has digests of the form that includes it.
-        if name == "encryption" and b"<BucketKeyEnabled" not in body:
-            body = _AFTER_ALGORITHM.sub(
-                b"<BucketKeyEnabled>false</BucketKeyEnabled>", body, count=1
-            )
-        return Setting(body, "" if size == MinimumSize.ALL_CLASSES.value else size, server)
-
-    return await retry(read)
-
-
-async def read_setting(bucket: RemoteBucket, name: str, retry: Retry) -> Setting | None:
-    """Like `read_document`, but a document that configures nothing counts as absent."""
-    found = await read_document(bucket, name, retry)
+async def read_setting(bucket: BucketSource, name: str) -> Setting | None:
+    """Like `BucketSource.document`, but a document that configures nothing counts as absent."""
+    found = await bucket.document(name)
     return found and (found if _CONTENT[name] in found.body.partition(b"<!--")[0] else Setting())
 
 
-async def may_replicate_deletions(destination: RemoteBucket, retry: Retry) -> bool:
+async def may_replicate_deletions(destination: RemoteBucket) -> bool:
     """A disabled rule counts, because it collects deletions while it is paused."""
-    found = await read_document(destination, "replication", retry)
+    found = await destination.document("replication")
     return found is None or b"<DeleteReplication><Status>Enabled<" in found.body
 
 
 async def translated_setting(
-    source: RemoteBucket, destination: RemoteBucket, name: str, retry: Retry
+    source: BucketSource, destination: RemoteBucket, name: str, retry: Retry
 ) -> Setting | None:
     """Read a configuration of the source for the destination. Raises `ItemError` or `ObjstoreError` if it has no equivalent."""
-    found = await read_setting(source, name, retry)
+    found = await read_setting(source, name)
     if found is None or not found.body:
         return found
     is_minio = found.server.startswith("MinIO")
@@ -111,7 +64,7 @@ async def translated_setting(
     elif name == "encryption":
         body, warnings = await _with_usable_key(found.body, destination, retry)
     elif name == "policy":
-        may_be_public = is_minio or await _may_be_public(source, retry)
+        may_be_public = is_minio or await _may_be_public(source)
         body, warnings = translate_policy(
             found.body,
             source.name,
@@ -132,11 +85,11 @@ async def translated_setting(
     return found._replace(body=body, warnings=tuple(warnings))
 
 
-async def _may_be_public(bucket: RemoteBucket, retry: Retry) -> bool:
-    block = await read_setting(bucket, "publicAccessBlock", retry)
+async def _may_be_public(bucket: BucketSource) -> bool:
+    block = await read_setting(bucket, "publicAccessBlock")
     if block is None or b">true</restrictpublicbuckets>" in block.body.lower():
         return False
-    payment = await read_setting(bucket, "requestPayment", retry)
+    payment = await read_setting(bucket, "requestPayment")
     return not (payment and payment.body)
 
 

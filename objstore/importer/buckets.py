@@ -9,16 +9,11 @@ from functools import partial
 from typing import Final
 
 from objstore.importer.bucket_policy import denials_of
-from objstore.importer.bucket_settings import (
-    Setting,
-    read_document,
-    read_setting,
-    translated_setting,
-)
+from objstore.importer.bucket_settings import read_setting, translated_setting
 from objstore.importer.bucket_sharing import first_expiry, first_exposed_key, first_other_key
 from objstore.importer.journal import Journal
 from objstore.importer.options import ImportOptions
-from objstore.importer.records import ItemError
+from objstore.importer.records import BucketSource, ItemError, Setting
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report, display_text
 from objstore.importer.retry import Retry, is_outage
@@ -50,16 +45,16 @@ _VERSIONING_OPTIONS: Final = {
 }
 
 
-async def inspect_bucket(bucket: RemoteBucket, retry: Retry) -> None:
+async def inspect_bucket(bucket: BucketSource) -> None:
     """Read whether a bucket has versioning and object lock. Either stays unknown if access is denied."""
-    versioning = await read_document(bucket, "versioning", retry)
+    versioning = await bucket.document("versioning")
     state = (
         re.search(rb">(Enabled|Suspended)</(?:\w+:)?Status>", versioning.body)
         if versioning
         else None
     )
     bucket.versioning = state[1].decode() if state else None if versioning is None else ""
-    lock = await read_document(bucket, "object-lock", retry)
+    lock = await bucket.document("object-lock")
     bucket.is_locked = lock is None or b">Enabled</ObjectLockEnabled>" in lock.body
 
 
@@ -71,7 +66,7 @@ class BucketSetup:
     result. Any other configuration at the destination is its own, and is kept.
     """
 
-    source: RemoteBucket | None
+    source: BucketSource | None
     destination: RemoteBucket
     journal: Journal
     report: Report
@@ -156,9 +151,9 @@ class BucketSetup:
         if failure and not self.options.force_configuration:
             self._fail(failure)
 
-    async def _copy_versioning(self, source: RemoteBucket) -> None:
+    async def _copy_versioning(self, source: BucketSource) -> None:
         destination = self.destination
-        found = await read_document(source, "versioning", self.retry) if source.versioning else None
+        found = await source.document("versioning") if source.versioning else None
         for pattern, warning in _VERSIONING_OPTIONS.items():
             for value in re.findall(pattern, display_text(found.body) if found else ""):
                 self._warn(f"its versioning configuration: {warning.format(value)}")
@@ -184,11 +179,11 @@ class BucketSetup:
         if not self.options.dry_run:
             destination.versioning = wanted
 
-    async def _enable_lock(self, source: RemoteBucket) -> None:
+    async def _enable_lock(self, source: BucketSource) -> None:
         if not source.is_locked or self.destination.is_locked:
             return
         # `is_locked` is also true if it is unknown, and object lock cannot be disabled again.
-        found = await read_document(source, "object-lock", self.retry)
+        found = await source.document("object-lock")
         if not (found and found.body):
             return
         if obstacle := await self._obstacle():
@@ -199,7 +194,8 @@ class BucketSetup:
 
     @property
     def _configures(self) -> bool:
-        return self.source is not None and not self.options.no_configuration
+        is_available = self.source is not None and self.source.has_configuration
+        return is_available and not self.options.no_configuration
 
     async def _copy_all(self, names: tuple[str, ...]) -> None:
         for name in names if self._configures else ():
@@ -278,7 +274,7 @@ class BucketSetup:
             self._fail(f"its {name} configuration is not imported{effect}: {error}")
 
     async def _present(self, name: str) -> Setting:
-        found = await read_setting(self.destination, name, self.retry) if self._exists else None
+        found = await read_setting(self.destination, name) if self._exists else None
         return found or Setting()
 
     async def _obstacle(self) -> str:

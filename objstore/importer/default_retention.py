@@ -81,7 +81,7 @@ class RetentionGuard:
     async def _is_readable(self, *, is_cached: bool = True) -> bool:
         now = self._context.clock.now()
         if not (is_cached and 0 <= now - self._read_at < _CACHED_MS):
-            found = await read_setting(self._bucket, "object-lock", self._context.retry)
+            found = await read_setting(self._bucket, "object-lock")
             self._read_at, self._has_default = now, None if found is None else bool(found.body)
         return self._has_default is not None
 

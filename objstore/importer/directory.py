@@ -16,10 +16,13 @@ from objstore.importer.records import NULL, Attributes, Content, ItemError, Piec
 from objstore.importer.report import Report
 from objstore.model.limits import MIB
 
-__all__ = ["DirectorySource", "internal_format"]
+__all__ = ["DirectorySource", "content_type", "internal_format"]
 
 _CHUNK_BYTES: Final = MIB
-_MINIO: Final = "it has MinIO's own data format; start MinIO on its volume, and import from its URL"
+_MINIO: Final = (
+    "it has MinIO's own data format; name all of MinIO's drives as SOURCE, without a bucket in --to, "
+    "or start MinIO and import from its URL"
+)
 _OBJSTORE: Final = (
     "it has objstore's own data format; start objstore on it, and import from its URL"
 )
@@ -150,9 +153,13 @@ def _open_regular(path: str | bytes, flags: int) -> int:
     return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 
 
+def content_type(key: bytes) -> str:
+    kind, encoding = mimetypes.guess_type("file" + Path(os.fsdecode(key)).suffix)
+    return kind if kind and not encoding else "application/octet-stream"
+
+
 def _headers(version: Version) -> dict[str, str]:
-    kind, encoding = mimetypes.guess_type("file" + Path(version.key.decode()).suffix)
-    return {"content-type": kind if kind and not encoding else "application/octet-stream"}
+    return {"content-type": content_type(version.key)}
 
 
 def _require_same(version: Version, file: BinaryIO) -> None:

@@ -43,13 +43,14 @@ class BucketPair:
     """Whether the destination bucket exists."""
     is_complete: bool = False
     """Whether the source's listing was complete."""
+    is_versioned: bool = False
+    """Whether the source has versioning."""
     has_outage: bool = False
 
     @property
     def keeps_history(self) -> bool:
         """A source without versioning changes null versions in place, which a versioned destination must not do."""
-        is_versioned = isinstance(self.source, RemoteBucket) and self.source.versioning
-        return not is_versioned and self.destination.versioning == "Enabled"
+        return not self.is_versioned and self.destination.versioning == "Enabled"
 
 
 class KeyImport:
@@ -178,7 +179,7 @@ class KeyImport:
             done = await buckets.transfer.copy(claim, version_id)
             await self._confirm(done, version_id)
             self._journal.save(self._name, done)
-        elif claim.version.obstacle:
+        elif claim.version.obstacle or (self._options.deep and not claim.version.is_marker):
             # A restored object keeps its storage class, so only a request can tell.
             await self._context.retry(partial(buckets.source.require_readable, claim.version))
         if self._options.dry_run and buckets.exists:
@@ -267,7 +268,7 @@ class KeyImport:
     async def _delete_for_repair(self, version: Version, copy: Version) -> None:
         buckets, retry = self._buckets, self._context.retry
         # A rule may lead back to the source, where the deletion would destroy the original.
-        if await may_replicate_deletions(buckets.destination, retry):
+        if await may_replicate_deletions(buckets.destination):
             raise ItemError(
                 "a repair deletes the copy, and the destination may replicate that deletion; "
                 "disable its DeleteReplication until the repair is done, and allow s3:GetReplicationConfiguration"

@@ -7,9 +7,10 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from objstore.importer.minio.encryption import Secrets
 from objstore.outbound.s3 import S3Endpoint
 
-__all__ = ["ImportOptions", "Location"]
+__all__ = ["ImportOptions", "Location", "MinioDrives"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,11 +26,22 @@ class Location:
         return "/".join(filter(None, (self.endpoint.url, self.bucket, prefix)))
 
 
+@dataclass(frozen=True, slots=True)
+class MinioDrives:
+    """The drives of a stopped MinIO."""
+
+    paths: tuple[Path, ...]
+    secrets: Secrets
+
+    def __str__(self) -> str:
+        return " ".join(sorted(map(str, self.paths)))
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportOptions:
     """See the help of `objstore-node import`."""
 
-    source: Location | Path
+    source: Location | Path | MinioDrives
     destination: Location
     journal: Path | None = None
     iam: Path | None = None
@@ -54,6 +66,13 @@ class ImportOptions:
     @property
     def source_name(self) -> str:
         return str(self.source).encode(errors="backslashreplace").decode()
+
+    @property
+    def source_root(self) -> str:
+        """The name of the source's root user, as far as it is known."""
+        if isinstance(self.source, MinioDrives):
+            return self.source.secrets.root_user or self.destination.endpoint.access_key
+        return self.source.endpoint.access_key if isinstance(self.source, Location) else ""
 
     @property
     def subject(self) -> str:

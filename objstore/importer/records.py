@@ -4,21 +4,32 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Final, Literal, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 __all__ = [
+    "DAMAGED",
     "NULL",
+    "VERIFIED",
     "Attributes",
+    "BucketSource",
     "Claim",
     "Content",
+    "DamageError",
     "Difference",
     "ItemError",
     "Piece",
+    "Setting",
     "Source",
     "Version",
 ]
 
 NULL: Final = "null"
+VERIFIED: Final = ":verified"
+"""A pseudo-header with which a source says that it verifies the body itself. No server can send this name."""
+DAMAGED: Final = (
+    "its data does not match its ETag, and no parity can repair it; add any missing drive, or restore it from a backup. "
+    "If MinIO ran with --no-compat, or a plain file was edited, use --ignore-etags"
+)
 
 Difference = Literal[
     "missing", "extra", "content", "metadata", "tags", "lock", "etag", "date", "order", "unverified"
@@ -31,6 +42,10 @@ class ItemError(Exception):
     def __init__(self, reason: str, differences: Sequence[Difference] = ()) -> None:
         super().__init__(reason)
         self.differences = differences
+
+
+class DamageError(ItemError):
+    """Bytes of the source do not match their digest, or cannot be decoded."""
 
 
 class Version(NamedTuple):
@@ -116,6 +131,17 @@ class Content(NamedTuple):
     chunks: AsyncIterator[bytes]
 
 
+class Setting(NamedTuple):
+    """One configuration of a bucket. Its body is empty if the bucket has none."""
+
+    body: bytes = b""
+    minimum_size: str = ""
+    """The header of a lifecycle configuration, unless it has the default value."""
+    server: str = ""
+    warnings: tuple[str, ...] = ()
+    """What the translation changed."""
+
+
 class Source(Protocol):
     """One bucket or directory. Methods raise `OutboundError` or `ItemError`."""
 
@@ -144,4 +170,22 @@ class Source(Protocol):
 
     async def is_deleted(self, version: Version) -> bool:
         """Return True only if the source explicitly confirms that the version does not exist."""
+        ...
+
+
+@runtime_checkable
+class BucketSource(Source, Protocol):
+    """A source that has configurations."""
+
+    name: str
+    versioning: str | None
+    """`Enabled`, `Suspended`, empty if it was never enabled, or None if that is unknown."""
+    is_locked: bool
+    """False if the bucket is known to have no object lock."""
+    lists_versions: bool
+    has_configuration: bool
+    """False if its configurations are lost, which the source has reported."""
+
+    async def document(self, name: str) -> Setting | None:
+        """Return a subresource as a server sends it, or None if access is denied."""
         ...

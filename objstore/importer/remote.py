@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
@@ -17,39 +18,69 @@ from objstore.importer.listing import (
     tags_of,
     without_user_metadata,
 )
-from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Version
-from objstore.importer.retry import Retry
+from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Setting, Version
+from objstore.importer.retry import Retry, is_outage
+from objstore.model.lifecycle import MinimumSize
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query, Response, S3Client, content_md5
+from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 from objstore.s3.dates import parse_http_date
 from objstore.s3.xml import Element, document, tag
 
-__all__ = ["UNSUPPORTED", "RemoteBucket"]
+__all__ = ["RemoteBucket"]
 
-UNSUPPORTED: Final = (400, 405, 501)
+_UNSUPPORTED: Final = (400, 405, 501)
 """The statuses with which servers reject an API that they lack."""
 
+_MINIO_HOST_ID: Final = re.compile(r"[0-9a-f]{64}")
+"""Identifies MinIO behind a proxy that replaces the `Server` header."""
+_AFTER_ALGORITHM: Final = re.compile(rb"(?=<BlockedEncryptionTypes>|</Rule>)")
 _MISSING: Final = ("NoSuchKey", "NoSuchVersion")
 _CHANGED: Final = "it changed after it was listed; the next pass imports the change"
 
 
 class RemoteBucket:
-    """Implements `Source`. Only the listing retries by itself."""
+    """Implements `BucketSource`. Only listings and reads of configurations retry by themselves."""
+
+    has_configuration = True
 
     def __init__(self, client: S3Client, name: str, prefix: bytes, retry: Retry) -> None:
         self.client = client
         self.name = name
         self.prefix = prefix
         self.versioning: str | None = None
-        """`Enabled`, `Suspended`, empty if it was never enabled, or None if that is unknown."""
         self.is_locked = True
-        """False if the bucket is known to have no object lock."""
         self.lists_attributes = False
         self.lists_versions = True
         self.listed_at = 0
         """The server's time in milliseconds at the first page of the last listing, rounded down."""
         self._retry = retry
+
+    async def document(self, name: str) -> Setting | None:
+        try:
+            response = await self._retry(
+                partial(self.client.request, "GET", self.name, query={name: ""})
+            )
+        except OutboundError as error:
+            if error.code == "AccessDenied":
+                return None
+            is_absent = error.status == 404 and error.code != "NoSuchBucket"
+            if is_absent or (
+                error.status in _UNSUPPORTED and not is_outage(error) and not error.retryable
+            ):
+                return Setting()
+            raise
+        size, server = (response.headers.get(one, "") for one in (MINIMUM_SIZE_HEADER, "server"))
+        if _MINIO_HOST_ID.fullmatch(response.headers.get("x-amz-id-2", "")):
+            server = "MinIO"
+        body = response.body
+        # `server` omits this default. The journal has digests of the form that includes it.
+        if name == "encryption" and b"<BucketKeyEnabled" not in body:
+            body = _AFTER_ALGORITHM.sub(
+                b"<BucketKeyEnabled>false</BucketKeyEnabled>", body, count=1
+            )
+        return Setting(body, "" if size == MinimumSize.ALL_CLASSES.value else size, server)
 
     async def pages(self) -> AsyncGenerator[list[Version], None]:
         self.lists_versions = self.lists_attributes = True
@@ -58,7 +89,7 @@ class RemoteBucket:
         try:
             page = await self._retry(partial(self._page, base))
         except OutboundError as error:
-            if self.versioning or error.status not in (*UNSUPPORTED, 403):
+            if self.versioning or error.status not in (*_UNSUPPORTED, 403):
                 raise
             self.lists_versions = False
             base = {"prefix": self.prefix, "list-type": "2"}

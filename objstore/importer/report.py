@@ -50,14 +50,14 @@ class Report:
         self._file: BinaryIO | None = None
         self._shown: set[str] = set()
         self._shown_before: set[str] = set()
-        self._patterns = patterns
+        self.patterns = patterns
         self._included = re.compile("|".join(map(fnmatch.translate, patterns)))
 
     def includes(self, bucket: str, key: bytes) -> bool:
-        return not self._patterns or bool(self._included.match(f"{bucket}/{display_text(key)}"))
+        return not self.patterns or bool(self._included.match(f"{bucket}/{display_text(key)}"))
 
     def includes_bucket(self, bucket: str) -> bool:
-        heads = [pattern.partition("/")[0] for pattern in self._patterns]
+        heads = [pattern.partition("/")[0] for pattern in self.patterns]
         return not heads or any(
             fnmatch.fnmatchcase(bucket, head) or head.startswith("*") for head in heads
         )
@@ -109,10 +109,12 @@ class Report:
         more = {"differences": differences} if differences else {}
         self._note("failure", failure, self.progress.failed, **more)
 
-    def warn(self, bucket: str, key: bytes, reason: str) -> None:
+    def warn(self, bucket: str, key: bytes, reason: str, version_id: str = "") -> None:
         self.warnings += 1
         self._note(
-            "warning", ImportFailure(bucket, display_text(key), "", _valid(reason)), self.warnings
+            "warning",
+            ImportFailure(bucket, display_text(key), version_id, _valid(reason)),
+            self.warnings,
         )
 
     def warn_of_tags(self, bucket: str) -> None:

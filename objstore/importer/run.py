@@ -15,9 +15,10 @@ import msgspec
 from objstore.importer.bucket_pass import BucketPass
 from objstore.importer.context import Context
 from objstore.importer.directory import DirectorySource
-from objstore.importer.iam_export import read_export
+from objstore.importer.iam_export import IamExport, read_export
 from objstore.importer.journal import open_journal
-from objstore.importer.options import ImportOptions, Location
+from objstore.importer.minio.source import DriveReader
+from objstore.importer.options import ImportOptions, Location, MinioDrives
 from objstore.importer.preflight import choose_credentials, require_objstore, warn_of_space
 from objstore.importer.records import ItemError, Source
 from objstore.importer.remote import RemoteBucket
@@ -53,6 +54,11 @@ async def run_import(
     """
     export = read_export(options.iam) if options.iam else None
     retry = Retry(options.retries, report.progress)
+    drives, subject = None, options.subject
+    if isinstance(options.source, MinioDrives):
+        drives = DriveReader(options.source, report, clock, doubts_etags=options.ignore_etags)
+        # A journal stays valid if a drive is lost, or is mounted elsewhere.
+        subject = f"MinIO {drives.installation.id} -> {options.destination}"
     async with AsyncExitStack() as stack:
 
         async def connect(location: Location) -> S3Client:
@@ -74,29 +80,25 @@ async def run_import(
         path = options.journal_path
         if options.is_read_only and not path.exists():
             path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "journal.db"
-        journal = stack.enter_context(open_journal(path, options.subject))
+        journal = stack.enter_context(open_journal(path, subject))
         outages = OutageDetector([client for client in (source, destination) if client])
         throttle = Throttle(options.bandwidth, clock)
         context = Context(options, journal, report, retry, throttle, clock, outages)
-        iam = None
-        if export is not None:
-            from objstore.importer.iam import IamImport  # noqa: PLC0415 - slow to import
-
-            iam = IamImport(context, destination, export)
-        await _Importer(context, source, destination, iam).run(tick)
+        await _Importer(context, source or drives, destination, export).run(tick)
 
 
 class _Importer:
     def __init__(
         self,
         context: Context,
-        source: S3Client | None,
+        source: S3Client | DriveReader | None,
         destination: S3Client,
-        iam: IamImport | None,
+        export: IamExport | None,
     ) -> None:
         self._context = context
         self._options, self._report, self._clock = context.options, context.report, context.clock
-        self._source, self._destination, self._iam = source, destination, iam
+        self._source, self._destination = source, destination
+        self._iam = self._iam_import(export)
         self._settled: set[str] = set()
         """Buckets that have had a complete pass, after which few keys need work."""
         self._filled: set[str] = set()
@@ -156,6 +158,8 @@ class _Importer:
         context.journal.clear_listings()
         if not self._options.is_read_only:
             await self._abort_uploads()
+        if isinstance(self._source, DriveReader):
+            await self._begin_drives(self._source)
         if self._iam is not None and await self._iam.run():
             self._iam = None
         passes = [
@@ -184,7 +188,23 @@ class _Importer:
         for one in started:
             if one.name in self._filled and not await self._attempt(one, one.finish):
                 done.discard(one.name)
+        if isinstance(self._source, DriveReader):
+            self._source.finish()
         return len(done) == len(passes)
+
+    async def _begin_drives(self, drives: DriveReader) -> None:
+        """Identities belong to an import of the whole installation, unless --iam names others."""
+        drives.begin()
+        options = self._options
+        if not (options.iam or options.verify or options.no_configuration or self._report.patterns):
+            self._iam = self._iam_import(await drives.identities())
+
+    def _iam_import(self, export: IamExport | None) -> IamImport | None:
+        if export is None:
+            return None
+        from objstore.importer.iam import IamImport  # noqa: PLC0415 - slow to import
+
+        return IamImport(self._context, self._destination, export)
 
     async def _attempt(self, bucket: BucketPass, action: Callable[[], Awaitable[None]]) -> bool:
         try:
@@ -198,23 +218,31 @@ class _Importer:
 
     async def _buckets(self) -> list[tuple[Source, RemoteBucket]]:
         source, to, retry = self._options.source, self._options.destination, self._context.retry
-        if isinstance(source, Path) or self._source is None:
+        if isinstance(self._source, DriveReader):
+            return [
+                (await self._source.bucket(name), RemoteBucket(self._destination, name, b"", retry))
+                for name in self._included(self._source.installation.buckets())
+            ]
+        if not isinstance(source, Location) or self._source is None:
             journal = self._options.journal_path
             directory = DirectorySource(
                 Path(str(source)), to.bucket, to.prefix, self._report, journal
             )
             return [(directory, RemoteBucket(self._destination, to.bucket, to.prefix, retry))]
         names = [source.bucket] if source.bucket else await _bucket_names(self._source, retry)
-        included = list(filter(self._report.includes_bucket, names))
-        if not included:
-            self._report.warn("", b"", "the source has no bucket that matches")
         return [
             (
                 RemoteBucket(self._source, name, source.prefix, retry),
                 RemoteBucket(self._destination, to.bucket or name, source.prefix, retry),
             )
-            for name in included
+            for name in self._included(names)
         ]
+
+    def _included(self, buckets: list[str]) -> list[str]:
+        included = list(filter(self._report.includes_bucket, buckets))
+        if not included:
+            self._report.warn("", b"", "the source has no bucket that matches")
+        return included
 
     async def _abort_uploads(self) -> None:
         journal = self._context.journal

@@ -6,16 +6,27 @@ import asyncio
 import base64
 import hashlib
 import math
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from objstore.importer.context import Context
 from objstore.importer.default_retention import RetentionGuard
 from objstore.importer.listing import lock_of
-from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
+from objstore.importer.options import MinioDrives
+from objstore.importer.records import (
+    DAMAGED,
+    VERIFIED,
+    Attributes,
+    Claim,
+    Content,
+    ItemError,
+    Piece,
+    Source,
+    Version,
+)
 from objstore.importer.remote import RemoteBucket
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import DigestSet
@@ -28,6 +39,7 @@ from objstore.outbound.s3 import Body, S3Client, Stream
 from objstore.s3.checksums import object_checksum
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry
+from objstore.s3.xml import tag
 from objstore.tasks import gather
 
 __all__ = ["PARTS_AT_ONCE", "MergeBatcher", "Transfer"]
@@ -51,6 +63,14 @@ _ENTRIES_MAX: Final = 64
 
 class _OpaqueEtagError(Exception):
     """A body does not match an ETag that need not be its MD5 digest."""
+
+
+class _SentPart(NamedTuple):
+    etag: str
+    md5: bytes
+    size: int
+    checksum: str
+    """The XML element for the checksum in its trailer, if it had one."""
 
 
 @dataclass(slots=True)
@@ -106,7 +126,9 @@ class Transfer:
         self._client, self._bucket = destination.client, destination.name
         self._journal, self._report = context.journal, context.report
         self._retry, self._throttle = context.retry, context.throttle
-        self._trusts_etags = not context.options.ignore_etags
+        self._reads_drives = isinstance(context.options.source, MinioDrives)
+        """Drives tell exactly which ETags are digests, return the same bytes in a retry, and serve ranges only in order."""
+        self._trusts_etags = self._reads_drives or not context.options.ignore_etags
         self._batcher = MergeBatcher(self._client, self._bucket)
         self._guard = RetentionGuard(context, destination, self._batcher.merge)
 
@@ -158,11 +180,13 @@ class Transfer:
             try:
                 etag = await self._send(version, content, headers | merge, digests, md5)
             except OutboundError as error:
+                if error.code == "BadDigest" and self._reads_drives:
+                    raise ItemError(DAMAGED) from error
                 if error.code == "BadDigest" and md5 and _may_be_opaque(version, read):
                     raise _OpaqueEtagError from error
                 raise
         await self._guard.remove_placeholder(version.key, headers | merge)
-        if version.etag and not (digests or md5):
+        if version.etag and not (digests or md5 or VERIFIED in read):
             self._report.add_unverified(self._bucket, version.key, version.source_id)
         return etag, attributes
 
@@ -180,7 +204,7 @@ class Transfer:
         if content.size > _BUFFERED_MAX:
             body = Stream(chunks, content.size)
             if not (checksums or md5):
-                body, checksums = _with_trailer(body)
+                body, checksums, _ = _with_trailer(body, ChecksumAlgorithm.CRC64NVME)
         else:
             body = b"".join([chunk async for chunk in chunks])
             if len(body) <= _BATCHED_BYTES_MAX and version.etag:
@@ -219,32 +243,38 @@ class Transfer:
         headers, attributes = await self._retry(partial(self._headers, version, described))
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
         target = self._bucket, version.key
+        algorithm, announced = _upload_checksum(described)
         # The merge headers permit a retention that has ended.
-        create = partial(self._client.create_upload, *target, headers | merge)
+        create = partial(self._client.create_upload, *target, headers | merge | announced)
         upload, created = await self._retry(create)
         is_checked = count > 0 and self._is_md5(described)
         is_required = is_checked and not _may_be_opaque(version, described)
         # If the destination's part ETags must add up to the source's ETag, a digest from here adds nothing.
         # Object lock demands one all the same.
         hashes = is_checked and not _has_md5_etag(created)
-        has_trailer = hashes or not is_required or self._destination.is_locked
-        send = partial(self._part, version, upload, hashes=hashes, has_trailer=has_trailer)
+        has_trailer = announced or hashes or not is_required or self._destination.is_locked
+        trailer = algorithm if has_trailer else None
+        send = partial(self._part, version, upload, hashes=hashes, trailer=trailer)
         self._journal.add_upload(*target, upload)
-        waiting, parts = iter(pieces), dict[int, tuple[str, bytes, int]]()
+        waiting, parts = iter(pieces), dict[int, _SentPart]()
 
         async def work() -> None:
             for piece in waiting:
                 parts[piece.number] = await self._retry(partial(send, piece))
 
         try:
-            await gather(work() for _ in range(PARTS_AT_ONCE))
-            etags, digests, sizes = zip(*(parts[piece.number] for piece in pieces), strict=True)
-            computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
-            if sum(sizes) != version.size or (is_required and computed != version.etag):
-                raise ItemError(_MISMATCH)  # noqa: TRY301 - the upload must be aborted
+            workers = 1 if self._reads_drives and not count else PARTS_AT_ONCE
+            await gather(work() for _ in range(workers))
+            sent = [parts[piece.number] for piece in pieces]
+            computed = f"{_md5(b''.join(one.md5 for one in sent)).hexdigest()}-{count}"
+            is_whole = sum(one.size for one in sent) == version.size
+            if not is_whole or (is_required and computed != version.etag):
+                raise ItemError(DAMAGED if self._reads_drives else _MISMATCH)  # noqa: TRY301 - the upload must be aborted
             if _LOCK[0] not in headers:
                 await self._guard.require_no_default(is_cached=False)
-            listed = list(enumerate(etags, 1))
+            listed = [
+                (n, one.etag, one.checksum if announced else "") for n, one in enumerate(sent, 1)
+            ]
             complete = partial(self._client.complete_upload, *target, upload, listed, merge)
             response = await self._retry(complete)
         except (ItemError, OutboundError):
@@ -254,22 +284,29 @@ class Transfer:
             raise
         self._journal.remove_upload(upload)
         await self._guard.remove_placeholder(version.key, headers | merge)
-        if version.etag not in ("", computed):
+        if version.etag not in ("", computed) and VERIFIED not in described:
             self._report.add_unverified(self._bucket, version.key, version.source_id)
         return response.headers["etag"].strip('"'), attributes
 
     async def _part(
-        self, version: Version, upload: str, piece: Piece, *, hashes: bool, has_trailer: bool
-    ) -> tuple[str, bytes, int]:
-        """Return the part's ETag, MD5 digest and size."""
+        self,
+        version: Version,
+        upload: str,
+        piece: Piece,
+        *,
+        hashes: bool,
+        trailer: ChecksumAlgorithm | None,
+    ) -> _SentPart:
         digest = _md5(b"")
         async with self._source.open(version, piece) as content:
             body = Stream(self._chunks(content, digest if hashes else None), content.size)
-            body, headers = _with_trailer(body) if has_trailer else (body, {})
+            body, headers, value = _with_trailer(body, trailer) if trailer else (body, {}, str)
             etag = await self._client.upload_part(
                 self._bucket, version.key, upload, piece.number, body, headers
             )
-        return etag, digest.digest() if hashes else bytes.fromhex(etag.strip('"')), content.size
+        md5 = digest.digest() if hashes else bytes.fromhex(etag.strip('"'))
+        checksum = tag(f"Checksum{trailer.name}", value()) if trailer else ""
+        return _SentPart(etag, md5, content.size, checksum)
 
     async def _chunks(
         self, content: Content, digest: Any = None, *, is_unguarded: bool = False
@@ -318,7 +355,7 @@ class Transfer:
         return headers, Attributes(tags, lock)
 
     def _is_md5(self, headers: Mapping[str, str]) -> bool:
-        return self._trusts_etags and _has_md5_etag(headers)
+        return self._trusts_etags and _has_md5_etag(headers) and VERIFIED not in headers
 
 
 def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
@@ -336,15 +373,29 @@ def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def _with_trailer(body: Stream) -> tuple[Stream, dict[str, str]]:
-    """Return a body in the aws-chunked encoding, which ends with its checksum, and the headers that announce this."""
-    name, algorithm = "x-amz-checksum-crc64nvme", ChecksumAlgorithm.CRC64NVME
+def _upload_checksum(described: Mapping[str, str]) -> tuple[ChecksumAlgorithm, dict[str, str]]:
+    """Return the algorithm for the parts of an upload, and the headers that give it the original's kind of checksum."""
+    for name in described.keys() & _CHECKSUMS:
+        algorithm = ChecksumAlgorithm(name.rpartition("-")[2])
+        is_composite = "-" in described[name] or algorithm.name.startswith("SHA")
+        kind = "COMPOSITE" if is_composite else "FULL_OBJECT"
+        return algorithm, {"x-amz-checksum-algorithm": algorithm.name, "x-amz-checksum-type": kind}
+    return ChecksumAlgorithm.CRC64NVME, {}
+
+
+def _with_trailer(
+    body: Stream, algorithm: ChecksumAlgorithm
+) -> tuple[Stream, dict[str, str], Callable[[], str]]:
+    """Return a body in the aws-chunked encoding that ends with its checksum, its headers, and a getter of the checksum."""
+    name = f"x-amz-checksum-{algorithm.value}"
     digests = DigestSet(md5=False, algorithms=[algorithm])
     start, end = (b"%x\r\n" % body.size, b"\r\n") if body.size else (b"", b"")
 
+    def value() -> str:
+        return base64.b64encode(digests.digest(algorithm)).decode()
+
     def trailer() -> bytes:
-        value = base64.b64encode(digests.digest(algorithm))
-        return b"%b0\r\n%b:%b\r\n\r\n" % (end, name.encode(), value)
+        return end + f"0\r\n{name}:{value()}\r\n\r\n".encode()
 
     async def chunks() -> AsyncIterator[bytes]:
         yield start
@@ -353,11 +404,12 @@ def _with_trailer(body: Stream) -> tuple[Stream, dict[str, str]]:
             yield chunk
         yield trailer()
 
-    return Stream(chunks(), len(start) + body.size + len(trailer())), {
+    headers = {
         "x-amz-content-sha256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
         "x-amz-decoded-content-length": str(body.size),
         "x-amz-trailer": name,
     }
+    return Stream(chunks(), len(start) + body.size + len(trailer())), headers, value
 
 
 def _may_be_opaque(version: Version, headers: Mapping[str, str]) -> bool:

@@ -288,13 +288,13 @@ class S3Client:
         bucket: str,
         key: bytes,
         upload_id: str,
-        parts: Sequence[tuple[int, str]],
+        parts: Sequence[tuple[int, str, *tuple[str, ...]]],
         headers: Mapping[str, str] | None = None,
     ) -> Response:
-        """Complete an upload from part numbers and ETags. The response gets the object's ETag as its `etag` header."""
+        """Complete an upload from part numbers, ETags and any checksum elements. The response gets the object's `etag` header."""
         listed = "".join(
-            f"<Part>{xml.tag('PartNumber', number)}{xml.tag('ETag', etag)}</Part>"
-            for number, etag in parts
+            f"<Part>{xml.tag('PartNumber', number)}{xml.tag('ETag', etag)}{''.join(more)}</Part>"
+            for number, etag, *more in parts
         )
         body = xml.document("CompleteMultipartUpload", listed)
         response = await self.request(

@@ -10,6 +10,7 @@ import functools
 import importlib.util
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final
 
@@ -41,8 +42,13 @@ def combine(
     wanted: tuple[int, ...],
     shards: Sequence[Buffer],
     take: Callable[[int], Buffer] = bytearray,
+    *,
+    is_vandermonde: bool = False,
 ) -> list[Buffer]:
-    """Compute a range of the `wanted` shards from that range of the k shards numbered `sources`. `take` allocates the results."""
+    """Compute a range of the `wanted` shards from that range of the k shards numbered `sources`. `take` allocates the results.
+
+    objstore's shards use a Cauchy matrix, and MinIO's a Vandermonde matrix.
+    """
     ffi, library = _library()
     size = len(shards[0])
     made = [take(size) for _ in wanted]
@@ -55,7 +61,7 @@ def combine(
             size,
             scheme.k,
             len(wanted),
-            _tables(scheme, sources, wanted),
+            _tables(scheme, sources, wanted, is_vandermonde=is_vandermonde),
             ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in given]),
             ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in taken]),
         )
@@ -63,13 +69,19 @@ def combine(
 
 
 @functools.lru_cache(maxsize=1024)
-def _tables(scheme: Scheme, sources: tuple[int, ...], wanted: tuple[int, ...]) -> Any:
+def _tables(
+    scheme: Scheme, sources: tuple[int, ...], wanted: tuple[int, ...], *, is_vandermonde: bool
+) -> Any:
     """Return ISA-L's multiplication tables for computing the wanted shards from the sources."""
     ffi, library = _library()
     k = scheme.k
-    generator = ffi.new("unsigned char[]", scheme.width * k)
-    library.gf_gen_cauchy1_matrix(generator, scheme.width, k)
-    rows = [bytes(generator[row * k : row * k + k]) for row in range(scheme.width)]
+    if is_vandermonde:
+        powers = (accumulate([x] * (k - 1), library.gf_mul, initial=1) for x in range(scheme.width))
+        rows = list(map(bytes, powers))
+    else:
+        generator = ffi.new("unsigned char[]", scheme.width * k)
+        library.gf_gen_cauchy1_matrix(generator, scheme.width, k)
+        rows = [bytes(generator[row * k : row * k + k]) for row in range(scheme.width)]
     inverse = ffi.new("unsigned char[]", k * k)
     library.gf_invert_matrix(b"".join(rows[source] for source in sources), inverse, k)
     factors = bytearray()

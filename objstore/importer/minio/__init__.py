@@ -1,0 +1,1 @@
+"""The reader of a stopped MinIO's drives. `docs/formats/minio.md` describes their format."""

@@ -1,0 +1,226 @@
+"""One erasure set: the buckets and versions on which a quorum of its drives agree. A single drive is a set of one.
+
+MinIO acknowledges a change on more than half of the drives, so fewer than half can be stale. A state therefore counts if at least
+half of the drives have it. A missing drive or a damaged file counts for no state.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from objstore.importer.minio import xlmeta
+from objstore.importer.minio.drives import Drive
+from objstore.importer.minio.files import ABSENT, File, Found, walk
+from objstore.importer.minio.layout import (
+    INTERNAL,
+    Finding,
+    Part,
+    Record,
+    bucket_directories,
+    split_metadata,
+)
+from objstore.importer.minio.shards import PartReader, Shard
+from objstore.importer.records import NULL, DamageError, ItemError
+from objstore.model.objects import Scheme
+
+__all__ = ["ErasureSet"]
+
+_FOLDER: Final = b"__XLDIR__"
+_PART_FILE: Final = re.compile(rb"(.+)/(?:[0-9a-f-]{36}|legacy)/part\.[0-9]+", re.DOTALL)
+_RESTORE: Final = "add any missing drive, or restore it from a backup"
+
+
+class _Copy(NamedTuple):
+    """One drive's description of a version."""
+
+    drive: Drive
+    entry: xlmeta.Entry[str]
+    inline: dict[bytes, int]
+
+
+class ErasureSet:
+    """Implements `Layout` with the available drives of a set of `size`."""
+
+    def __init__(self, drives: list[Drive], size: int) -> None:
+        self.drives, self.size = sorted(drives, key=lambda drive: drive.position), size
+        self._quorum = (size + 1) // 2
+        self._spare = sum(not drive.is_healing for drive in drives) - self._quorum
+
+    @property
+    def has_quorum(self) -> bool:
+        return self._spare >= 0
+
+    def buckets(self) -> dict[str, bool]:
+        counts, complete = Counter[str](), list[set[str]]()
+        for drive in self.drives:
+            try:
+                names = set(bucket_directories(drive.path))
+            except OSError:
+                self._spare -= not drive.is_healing
+                continue
+            counts.update(names)
+            complete += [] if drive.is_healing else [names]
+        return {
+            name: count >= self._quorum or sum(name not in one for one in complete) < self._quorum
+            for name, count in counts.items()
+        }
+
+    def keys(self, bucket: str, prefix: bytes) -> Iterator[bytes | Finding]:
+        roots = [drive.root + bucket.encode() + b"/" for drive in self.drives]
+        for path, found in walk(roots, prefix, max(self._spare, 0)):
+            folder, _, name = path.rpartition(b"/")
+            if isinstance(found, OSError):
+                yield Finding(path, f"the directory cannot be read ({found.strerror})")
+            elif folder and name == b"xl.meta":
+                yield folder.removesuffix(_FOLDER) + b"/" if folder.endswith(_FOLDER) else folder
+            elif folder and name == b"xl.json":
+                yield Finding(folder, xlmeta.LEGACY)
+            elif part := _PART_FILE.fullmatch(path):
+                if not any(os.path.lexists(root + part[1] + b"/xl.meta") for root in roots):
+                    reason = (
+                        "skipped: no drive has an xl.meta for this file, so MinIO did not serve it"
+                    )
+                    yield Finding(path, reason, is_failure=False)
+            elif found is Found.LINK:
+                yield Finding(path, "it is a symbolic link; put its target in its place")
+            elif found is Found.FILE and name != b"xl.meta.bkp":
+                reason = "skipped: it is an ordinary file, which MinIO did not serve"
+                yield Finding(path, reason, is_failure=False)
+
+    def versions(self, bucket: str, key: bytes) -> Iterator[Record | Finding]:
+        folder = b"%b/%b/" % (bucket.encode(), key[:-1] + _FOLDER if key[-1:] == b"/" else key)
+        copies, readable, cause = self._read(folder)
+        if cause and (len(readable) < self._quorum):
+            yield Finding(key, cause)
+        elif cause and not copies:
+            yield Finding(key, f"skipped: most drives do not have it, and {cause}", "", False)
+        else:
+            for found in copies.values():
+                yield from self._decide(key, folder, found, readable)
+
+    def _read(self, folder: bytes) -> tuple[dict[bytes, list[_Copy]], list[Drive], str]:
+        """Return the copies by version ID, the drives whose file is intact or absent, and the error of another drive."""
+        copies, readable, cause = dict[bytes, list[_Copy]](), list[Drive](), ""
+        for drive in self.drives:
+            try:
+                with File(drive.root + folder + b"xl.meta") as file:
+                    entries, inline = xlmeta.parse(file)
+            except OSError as error:
+                if error.errno not in ABSENT:
+                    cause = f"its xl.meta on {drive.path} cannot be read ({error.strerror})"
+                    continue
+            except ItemError as error:
+                cause = f"{error}; {_RESTORE}" if isinstance(error, DamageError) else str(error)
+                continue
+            else:
+                # The newest entry comes first, and a drive has one vote.
+                for entry in {one.id: one for one in reversed(entries)}.values():
+                    if not _is_deleted(entry):
+                        copies.setdefault(entry.id, []).append(_Copy(drive, entry, inline))
+            readable.append(drive)
+        return copies, readable, cause
+
+    def _decide(
+        self, key: bytes, folder: bytes, copies: list[_Copy], readable: list[Drive]
+    ) -> Iterator[Record | Finding]:
+        version_id = str(UUID(bytes=copies[0].entry.id)) if any(copies[0].entry.id) else NULL
+        chosen = _ranked(copies, lambda one: (one.mtime_ns, one.data_dir, one.k, one.stored_sizes))[
+            0
+        ]
+        share = f"only {len(chosen)} of {self.size} drives have this version"
+        holders = [copy.drive for copy in copies]
+        lacking = (drive for drive in readable if drive not in holders)
+        is_denied = (
+            sum(_denies(drive, folder, chosen[0].entry) for drive in lacking) >= self._quorum
+        )
+        if len(chosen) < self._quorum:
+            leftover = f"skipped: {share}, so it was deleted or never acknowledged"
+            reason = leftover if is_denied else f"{share}; {_RESTORE}"
+            yield Finding(key, reason, version_id, is_failure=not is_denied)
+            return
+        if is_denied or len(copies) == 2 * len(chosen):
+            reason = f"{share}; it is imported, but the other drives disagree"
+            yield Finding(key, reason, version_id, is_failure=False)
+        # Tags and locks change in place, so a stale drive can still have a valid shard.
+        best, *others = _ranked(chosen, lambda one: frozenset((one.user or {}).items()))
+        entry = best[0].entry
+        if others and len(others[0]) == len(best):
+            reason = "equally many drives have different metadata for it; leave out a stale drive"
+            yield Finding(key, reason, version_id)
+        elif sum(entry.stored_sizes) != entry.stored_size:
+            yield Finding(key, f"its parts do not add up; {xlmeta.START_MINIO}", version_id)
+        else:
+            data = _Shards(self.drives, folder, version_id, chosen) if entry.k else None
+            yield _record(version_id, entry, data)
+
+
+class _Shards:
+    """Implements `StoredBytes`."""
+
+    has_hashes = True
+
+    def __init__(
+        self, drives: list[Drive], folder: bytes, version_id: str, copies: list[_Copy]
+    ) -> None:
+        self._drives, self._folder, self._copies = drives, folder, copies
+        self._name = version_id.encode()
+
+    def read(self, part: Part, *, checks_hashes: bool) -> Iterator[bytes]:
+        entry = self._copies[0].entry
+        scheme, data_dir = Scheme(entry.k, entry.m), str(UUID(bytes=entry.data_dir)).encode()
+        path = b"%b%b/part.%d" % (self._folder, data_dir, part.number)
+        # A drive whose xl.meta is damaged can still have the shard that belongs to its position.
+        numbers = dict(enumerate(entry.distribution))
+        shards = {numbers.get(one.position, 0) - 1: Shard(one, path) for one in self._drives}
+        # If two drives claim one shard, the drive on which it belongs wins.
+        for drive, own, inline in sorted(
+            self._copies, key=lambda copy: copy.entry.index == numbers.get(copy.drive.position)
+        ):
+            offset = inline.get(self._name) or inline.get(data_dir)
+            # Old releases set no flag, and an overwrite can leave the previous inline shard behind.
+            is_flagged = f"{INTERNAL}inline-data" in (own.system or ())
+            if offset and (is_flagged or not os.path.lexists(drive.root + path)):
+                shards[own.index - 1] = Shard(drive, self._folder + b"xl.meta", offset)
+            else:
+                shards[own.index - 1] = Shard(drive, path)
+        valid = {index: shard for index, shard in shards.items() if 0 <= index < scheme.width}
+        reader = PartReader(scheme, valid)
+        return reader.read(part.stored_size, entry.block_bytes, checks_hashes=checks_hashes)
+
+
+def _ranked(
+    copies: list[_Copy], state: Callable[[xlmeta.Entry[str]], Hashable]
+) -> list[list[_Copy]]:
+    """Group copies by a state. The largest group comes first, and among equally large ones the newest."""
+    groups: dict[Hashable, list[_Copy]] = {}
+    for copy in copies:
+        groups.setdefault(state(copy.entry), []).append(copy)
+    return sorted(groups.values(), key=lambda group: (-len(group), -group[0].entry.mtime_ns))
+
+
+def _denies(drive: Drive, folder: bytes, entry: xlmeta.Entry[str]) -> bool:
+    """Return whether a drive lacks a version in the way that a deletion leaves, and not because it has lost files."""
+    path, bucket = drive.root + folder, drive.root + folder.partition(b"/")[0]
+    has_data = os.path.lexists(path + str(UUID(bytes=entry.data_dir)).encode())
+    has_lost_metadata = has_data and not os.path.lexists(path + b"xl.meta")
+    return os.path.lexists(bucket) and not (drive.is_healing or has_lost_metadata)
+
+
+def _is_deleted(entry: xlmeta.Entry[str]) -> bool:
+    """An entry stays until MinIO has also deleted the version in a remote tier, or at a replication destination."""
+    system = entry.system or {}
+    purge = system.get(f"{INTERNAL}purgestatus") or system.get("purgestatus") or b""
+    return f"{INTERNAL}free-version" in system or b"PENDING" in purge or b"FAILED" in purge
+
+
+def _record(version_id: str, entry: xlmeta.Entry[str], data: _Shards | None) -> Record:
+    user, system = split_metadata(entry.user or {})
+    system.update({name.lower(): value or b"" for name, value in (entry.system or {}).items()})
+    sizes = entry.stored_sizes
+    parts = list(map(Part, entry.part_numbers, sizes, entry.actual_sizes or sizes))
+    return Record(version_id, entry.mtime_ns, user, system, parts, data)

@@ -1,0 +1,110 @@
+"""Read-only access to the files on MinIO's drives. Paths are bytes, because keys need not be text."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from typing import Final, Self
+
+from objstore.model.limits import MIB
+
+__all__ = ["ABSENT", "SYSTEM", "File", "Found", "read_small", "walk"]
+
+SYSTEM: Final = ".minio.sys"
+ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+_HEAD_BYTES: Final = 4096
+
+
+class File:
+    """An open file whose slices are read on demand. A slice ends early at the end of the file. Raises `OSError`."""
+
+    __slots__ = ("_head", "_number")
+
+    def __init__(self, path: bytes) -> None:
+        self._number = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # It may be a named pipe.
+        self._head: bytes | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        os.close(self._number)
+
+    def __getitem__(self, part: slice, /) -> bytes:
+        if part.stop > _HEAD_BYTES:
+            return os.pread(self._number, part.stop - part.start, part.start)
+        if self._head is None:
+            self._head = os.pread(self._number, _HEAD_BYTES, 0)
+        return self._head[part]
+
+
+def read_small(path: bytes) -> bytes | None:
+    """Return the first 4 MiB of a file, or None if it does not exist. Raises `OSError`."""
+    try:
+        with File(path) as file:
+            head = file[0:_HEAD_BYTES]
+            return head if len(head) < _HEAD_BYTES else file[0 : 4 * MIB]
+    except OSError as error:
+        if error.errno in ABSENT:
+            return None
+        raise
+
+
+class Found(Enum):
+    """The kinds of results of `walk`."""
+
+    FILE = auto()
+    LINK = auto()
+    DIRECTORY = auto()
+    EMPTY_DIRECTORY = auto()
+
+
+def walk(
+    roots: Sequence[bytes], prefix: bytes, failures_max: int = 0
+) -> Iterator[tuple[bytes, Found | OSError]]:
+    """Yield the union of several directory trees, in memory that does not grow with them. Directory paths end with a slash.
+
+    A directory comes with an error if it cannot be read in more than `failures_max` trees. Links are not followed.
+    """
+    stack = [_entries(roots, prefix, failures_max)]
+    while stack:
+        if (found := next(stack[-1], None)) is None:
+            stack.pop()
+        elif found[1] is Found.DIRECTORY:
+            stack.append(_entries(roots, found[0], failures_max))
+        else:
+            yield found
+
+
+def _classified(folder: bytes, entry: os.DirEntry[bytes]) -> tuple[bytes, Found]:
+    if entry.is_dir(follow_symlinks=False):
+        return folder + entry.name + b"/", Found.DIRECTORY
+    return folder + entry.name, Found.LINK if entry.is_symlink() else Found.FILE
+
+
+def _entries(
+    roots: Sequence[bytes], folder: bytes, failures_max: int
+) -> Iterator[tuple[bytes, Found | OSError]]:
+    listed: list[bytes] = []
+    errors: list[OSError] = []
+    first = set[bytes]()  # Remembering a few names saves most lookups in the earlier trees.
+    for root in roots:
+        try:
+            with os.scandir(root + folder) as entries:
+                for entry in entries:
+                    path, kind = _classified(folder, entry)
+                    if path in first or any(os.path.lexists(one + path) for one in listed):
+                        continue
+                    if len(first) < 1000:
+                        first.add(path)
+                    yield path, kind
+            listed.append(root)
+        except OSError as error:
+            if error.errno not in ABSENT:
+                errors.append(error)
+    if len(errors) > failures_max:
+        yield folder, errors[0]
+    elif listed and not first:
+        yield folder, Found.EMPTY_DIRECTORY

@@ -1,0 +1,204 @@
+"""MinIO's drives as the source of an import."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from functools import partial
+from itertools import chain
+from typing import Final, TypeVar
+
+from objstore.importer.iam_export import IamExport
+from objstore.importer.minio.activity import activity_stamp, require_stopped
+from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.identities import read_identities
+from objstore.importer.minio.installation import KeyState, open_installation
+from objstore.importer.minio.layout import Finding
+from objstore.importer.minio.objects import StoredObject
+from objstore.importer.options import MinioDrives
+from objstore.importer.records import Attributes, Content, ItemError, Piece, Setting, Version
+from objstore.importer.report import Report
+from objstore.model.instant import Clock
+from objstore.model.limits import MIB
+from objstore.model.startup import StartupError
+from objstore.threads import ThreadCall, Threads
+
+__all__ = ["DriveBucket", "DriveReader"]
+
+_T = TypeVar("_T")
+_THREADS: Final = 16
+_PAGE_SIZE: Final = 1000
+_CURRENT: Final = ContextVar[tuple["DriveBucket", bytes, KeyState] | None]("key", default=None)
+"""The key on which a task works. Its metadata is parsed once, however many versions and parts it has."""
+
+
+class DriveReader:
+    """The drives during one run. Raises `StartupError` if MinIO uses them, at the start or later."""
+
+    def __init__(
+        self, drives: MinioDrives, report: Report, clock: Clock, *, doubts_etags: bool
+    ) -> None:
+        require_stopped(drives.paths)
+        self._paths, self._stamp = drives.paths, activity_stamp(drives.paths)
+        self.installation = open_installation(drives)
+        self.report, self.doubts_etags = report, doubts_etags
+        self._clock, self._checked_s = clock, clock.monotonic_s()
+        self._threads = Threads(_THREADS, "drives")
+
+    def begin(self) -> None:
+        for gap in self.installation.gaps:
+            self.report.fail("", b"", gap)
+        for warning in self.installation.warnings:
+            self.report.warn("", b"", warning)
+
+    async def identities(self) -> IamExport | None:
+        for warning in await self.run(partial(server_warnings, self.installation)):
+            self.report.warn("", b"", warning)
+        try:
+            return await self.run(partial(read_identities, self.installation))
+        except ItemError as error:
+            self.report.fail("", b"", f"no user or policy is imported: {error}")
+            return None
+
+    async def bucket(self, name: str) -> DriveBucket:
+        try:
+            documents = await self.run(partial(bucket_documents, self.installation, name))
+        except ItemError as error:
+            self.report.fail(name, b"", f"its configurations are not imported: {error}")
+            return DriveBucket(self, name, None)
+        if "quota" in documents:
+            self.report.warn(name, b"", "its quota is not imported; set it again")
+        return DriveBucket(self, name, documents)
+
+    def finish(self) -> None:
+        for warning in self.installation.damage():
+            self.report.warn("", b"", warning)
+        self._require_unchanged()
+
+    async def run(self, work: Callable[[], _T]) -> _T:
+        """Run a blocking read in a thread."""
+        if self._clock.monotonic_s() > self._checked_s + 1:
+            self._require_unchanged()
+        call = ThreadCall(work)
+        self._threads.submit(call)
+        return await call.future
+
+    def _require_unchanged(self) -> None:
+        if activity_stamp(self._paths) != self._stamp:
+            raise StartupError(
+                "the drives changed during the import: a MinIO server uses them, or one was unmounted",
+                next_step="stop MinIO on all machines, and run the same command again",
+            )
+        self._checked_s = self._clock.monotonic_s()
+
+
+class DriveBucket:
+    """Implements `BucketSource`. `documents` are its configurations, or None if they are lost."""
+
+    lists_attributes = lists_versions = True
+
+    def __init__(self, reader: DriveReader, name: str, documents: dict[str, bytes] | None) -> None:
+        self.name, self.has_configuration = name, documents is not None
+        self.versioning: str | None = None
+        self.is_locked = False
+        self._reader, self._installation, self._run = reader, reader.installation, reader.run
+        self._documents = documents or {}
+
+    async def document(self, name: str) -> Setting:
+        return Setting(self._documents.get(name, b""), server="MinIO")
+
+    async def pages(self) -> AsyncIterator[list[Version]]:
+        report, states = self._reader.report, self._installation.listing(self.name)
+        while page := await self._run(partial(_page, states)):
+            for one in page:
+                if isinstance(one, Version):
+                    if one.lock and not (self.has_configuration or self.is_locked):
+                        self.is_locked, self._documents["object-lock"] = True, b"<Enabled/>"
+                elif one.key[-1:] in b"/" or report.includes(self.name, one.key):
+                    tell = report.fail if one.is_failure else report.warn
+                    tell(self.name, one.key, one.reason, one.version_id)
+            yield [one for one in page if isinstance(one, Version)]
+
+    @asynccontextmanager
+    async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
+        def start(stored: StoredObject) -> Content:
+            if piece is None:
+                parts = map(stored.read_part, range(len(stored.part_sizes)))
+                chunks, size = iter(chain.from_iterable(parts)), version.size
+            elif piece.size is None:
+                chunks, size = (
+                    stored.read_part(piece.number - 1),
+                    stored.part_sizes[piece.number - 1],
+                )
+            else:
+                chunks, size = stored.read_range(piece.start, piece.size), piece.size
+            return Content(stored.headers(), size, self._stream(_take(chunks), chunks))
+
+        yield await self._with_object(version, start)
+
+    async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
+        return await self._with_object(
+            version, lambda one: (one.headers(), len(one.part_sizes) if one.keeps_parts else 0)
+        )
+
+    async def require_readable(self, version: Version) -> None:
+        await self._with_object(version, StoredObject.verify)
+
+    async def tags(self, version: Version) -> str:
+        return version.tags or ""
+
+    async def attributes(self, version: Version) -> Attributes:
+        return Attributes(version.tags or "", version.lock or "")
+
+    async def is_deleted(self, version: Version) -> bool:
+        """A version of which any drive has a trace is not confirmed as deleted."""
+        state = await self._run(partial(self._installation.find, self.name, version.key))
+        traces = {*state.versions, *(one.version_id for one in state.findings)}
+        return not (self._installation.gaps or traces & {"", version.version_id})
+
+    async def _with_object(self, version: Version, use: Callable[[StoredObject], _T]) -> _T:
+        current = _CURRENT.get()
+        known = current[2] if current and current[:2] == (self, version.key) else None
+
+        def work() -> tuple[KeyState, _T]:
+            state = known or self._installation.find(self.name, version.key)
+            stored = state.versions.get(version.version_id)
+            if stored is None or stored.version.identity != version.identity:
+                state.require_complete()
+                raise ItemError("it changed after it was listed; is MinIO running?")
+            stored.choose_proof(doubts_etag=self._reader.doubts_etags)
+            return state, use(stored)
+
+        state, result = await self._run(work)
+        _CURRENT.set((self, version.key, state))
+        return result
+
+    async def _stream(self, chunk: bytes, rest: Iterator[bytes]) -> AsyncIterator[bytes]:
+        while len(chunk) >= MIB:
+            yield chunk
+            chunk = await self._run(partial(_take, rest))
+        if chunk:
+            yield chunk
+
+
+def _page(states: Iterator[KeyState]) -> list[Version | Finding]:
+    page: list[Version | Finding] = []
+    for versions, findings in states:
+        page += findings
+        for number, stored in enumerate(versions.values()):
+            page.append(stored.version._replace(is_latest=False) if number else stored.version)
+        if len(page) >= _PAGE_SIZE:
+            break
+    return page
+
+
+def _take(chunks: Iterator[bytes]) -> bytes:
+    """Return at least 1 MiB, unless the iterator has ended."""
+    taken, size = [], 0
+    for chunk in chunks:
+        taken.append(chunk)
+        size += len(chunk)
+        if size >= MIB:
+            break
+    return b"".join(taken)
