@@ -18,6 +18,7 @@ from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, json_option
 from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
+from objstore.config.volumes import store_directories
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -274,6 +275,7 @@ def _save_directories(
 ) -> Backup:
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
+    dirs = store_directories(dirs)
     return create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
 
 

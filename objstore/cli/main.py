@@ -26,10 +26,11 @@ from objstore.cli.output import echo_response, json_result
 from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
+from objstore.config.volumes import STORE_NAME, store_directories
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
-    from objstore.server.serve import OpenNode
+    from objstore.cli.swap.start import OpenNode
 
 __all__ = [
     "SECTIONS",
@@ -119,7 +120,7 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": "serve status top healthcheck version server minio install-minio",
+    "Run": "serve status top healthcheck version server minio install-minio cleanup-minio",
     "Buckets": "bucket search share watch import lifecycle report target warehouse",
     "Access": "user key policy access account ldap limit",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
@@ -140,6 +141,7 @@ _LAZY_COMMANDS: Final = {
     **dict.fromkeys(("limit", "top"), "admin.limits"),
     "account": "admin.buckets",
     "bench": "bench.command",
+    "cleanup-minio": "swap.cleanup",
     "cluster": "cluster.commands",
     "import": "importing",
     "install-minio": "minio",
@@ -229,8 +231,13 @@ def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
     return run_node(settings)
 
 
-def run_node(settings: Settings, open_with: OpenNode | None = None) -> int:
-    """Serve until a signal arrives, and return the exit code. `open_with` replaces the default way to open the node."""
+def run_node(
+    settings: Settings, open_with: OpenNode | None = None, *, ignore_etags: bool = False
+) -> int:
+    """Serve until a signal arrives, and return the exit code. `open_with` replaces the default way to open the node.
+
+    `ignore_etags` applies to an in-place import from MinIO.
+    """
     if settings.storage.dirs and not machine.is_linux():
         import platform  # noqa: PLC0415 - see the module docstring
 
@@ -246,6 +253,10 @@ def run_node(settings: Settings, open_with: OpenNode | None = None) -> int:
     from objstore.server.serve import run  # noqa: PLC0415
 
     open_here = open_with or partial(open_node, clock=SystemClock())
+    if any(directory.name == STORE_NAME for directory in settings.storage.dirs):
+        from objstore.cli.swap.start import open_imported  # noqa: PLC0415
+
+        open_here = partial(open_imported, open_here, ignore_etags=ignore_etags)
     with startup_errors_logged(settings.log):
         return run(settings, open_here, announce=announce, started_s=_STARTED_S)
 
@@ -421,7 +432,7 @@ def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
-        result = check_store(dirs)
+        result = check_store(store_directories(dirs))
     except StartupError as error:
         return print_startup_error(error, "objstore-node check cannot open the store:")
     return print_check(result, is_json=is_json)

@@ -22,7 +22,7 @@ from objstore.config.minio.notify import notify_targets
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
 from objstore.config.settings import Settings
-from objstore.config.sources import load_settings
+from objstore.config.sources import load_settings, with_volumes
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
 
@@ -41,7 +41,10 @@ MINIO_ROOT_USER and MINIO_ROOT_PASSWORD set the root keys; without them, the fir
 
 Unlike `serve`, this listens on all addresses, allows all origins in buckets without CORS rules, ignores canned ACLs, and creates
 a bucket for each empty directory in a volume. OBJSTORE_* variables take precedence over MINIO_* variables. The startup banner
-lists the variables that were ignored. Data written by MinIO cannot be read: copy it with `mc mirror` or `rclone sync`.
+lists the variables that were ignored.
+
+With OBJSTORE_IMPORT_MINIO=true, the first start on the volumes of a standalone MinIO imports its data, and leaves its files
+unchanged. `objstore-node cleanup-minio DIR` removes them later.
 
 \b
 Examples:
@@ -90,7 +93,8 @@ class _Command(click.Command):
 @click.option("-q", "--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log in JSON.")
 @click.option("--anonymous", is_flag=True, help="No effect: logs never contain secrets.")
-@click.option("--compat", "--no-compat", is_flag=True, hidden=True, help="No effect.")
+@click.option("--compat", is_flag=True, hidden=True, help="No effect.")
+@click.option("--no-compat", is_flag=True, hidden=True, help="MinIO's ETags are not MD5 digests.")
 @click.option("--idle-timeout", metavar="DURATION", help="Close idle connections after this time.")
 @click.option("--read-header-timeout", metavar="DURATION", help="Time limit for request headers.")
 @click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
@@ -99,9 +103,8 @@ def server(volumes: tuple[str, ...], **options: Any) -> int:
 
     translation = translate(volumes, options, os.environ)
     prepare_start(translation.settings, "server")
-    return run_node(
-        translation.settings, partial(open_translated, translation, clock=SystemClock())
-    )
+    open_node = partial(open_translated, translation, clock=SystemClock())
+    return run_node(translation.settings, open_node, ignore_etags=options["no_compat"])
 
 
 def translate(
@@ -137,7 +140,7 @@ def translate(
     dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
     settings = load(defaults=defaults | cluster)
     if dirs:
-        settings = replace(settings, storage=replace(settings.storage, dirs=dirs))
+        settings = with_volumes(settings, dirs)
     if variables.wants_cluster() and not settings.cluster.join:
         raise StartupError(
             "MINIO_DISTRIBUTED_MODE_ENABLED asks for a cluster, but no volume URLs name its nodes",

@@ -355,6 +355,20 @@ class StorageSettings:
         "Entries that cannot be buckets are left alone, and do not prevent formatting.",
         default=False,
     )
+    import_minio: bool = per_node(
+        Kind.FLAG,
+        "If the directories are the volumes of a stopped, standalone MinIO, create the store beside MinIO's files and import "
+        "them before serving. This happens once, and does not change MinIO's files.",
+        default=False,
+        flag="",
+    )
+    import_minio_accept_failures: bool = per_node(
+        Kind.FLAG,
+        "Finish the import of `import_minio` and serve, although some objects, configurations or users have failed.",
+        default=False,
+        flag="",
+        danger="What has failed is missing from the store, and no later start imports it.",
+    )
     inline_limit_bytes: int | None = per_node(
         Kind.BYTES,
         "Objects up to this size are stored in the catalog, which takes one write and one fsync. The maximum is 128 KiB. The "

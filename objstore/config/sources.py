@@ -11,7 +11,8 @@ import difflib
 import math
 import re
 import tomllib
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +20,10 @@ from objstore.config.quantities import parse_duration, parse_size
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import Secret, Settings, UserSettings, build_settings, setting_rows
 from objstore.config.text import decode, name_odd_character, plain, unquoted
+from objstore.config.volumes import store_directories
 from objstore.model.startup import StartupError
 
-__all__ = ["first_line", "is_service_link", "load_settings"]
+__all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""
@@ -73,7 +75,15 @@ def load_settings(
         _put(values, rows[name], raw, (*rows[name].flags, "DIR")[0], faults)
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
-    return build_settings(values)
+    settings = build_settings(values)
+    return with_volumes(settings, settings.storage.dirs)
+
+
+def with_volumes(settings: Settings, volumes: Sequence[Path]) -> Settings:
+    """Return the settings with the data directories of these volumes."""
+    imports_minio = settings.storage.import_minio and not settings.cluster.join
+    dirs = store_directories(volumes, imports_minio=imports_minio)
+    return replace(settings, storage=replace(settings.storage, dirs=dirs))
 
 
 def _items(raw: object) -> tuple[str, ...]:

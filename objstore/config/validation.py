@@ -22,6 +22,7 @@ from objstore.config.kms import kms_problems
 from objstore.config.ldap import ldap_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows, value_of
+from objstore.config.volumes import has_minio_data, volume_of
 from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
@@ -36,6 +37,14 @@ ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
 """MinIO's root user is often an email address. The excluded characters separate the fields of a signature."""
 _COMMAND_WORDS = frozenset(
     {"minio", "server", "gateway", "serve", "objstore-node", "&&", "||", "|", "&", ";"}
+)
+_IMPORT_IN_PLACE = (
+    "To import it, set OBJSTORE_IMPORT_MINIO=true for `objstore-node server`. MinIO's files stay, so this needs free space "
+    "for a second copy"
+)
+_IMPORT_ELSEWHERE = (
+    "OBJSTORE_IMPORT_MINIO applies only to a new, standalone store. Start objstore on other volumes, mount all of MinIO's "
+    "drives on one machine, and name them in `objstore-node import DIR --to URL`"
 )
 SECRET_KEY_MIN = 8
 _REGION = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
@@ -187,7 +196,7 @@ def _directories(settings: Settings) -> Iterator[str]:
     for path, times in Counter(path.absolute() for path in dirs).items():
         if times > 1:
             yield f"dirs: {path} is given {times} times"
-    for path in dirs:
+    for path in map(volume_of, dirs):
         if not _is_utf8(path):
             yield f"dirs: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
         elif wrong := _unreachable(path):
@@ -204,11 +213,10 @@ def _volumes(settings: Settings) -> Iterator[str]:
     dirs = [path for path in settings.storage.dirs if not _unreachable(path)]
     blank = [path for path in dirs if not os.access(path / IDENTITY_NAME, os.F_OK)]
     for path in blank:
-        if os.access(path / ".minio.sys", os.F_OK):
-            yield (
-                f"dirs: {path} contains MinIO data, which objstore cannot read and has not changed. To migrate, start objstore "
-                "on an empty volume next to MinIO, and copy the buckets with `mc mirror` or `rclone sync`"
-            )
+        if has_minio_data(path):
+            is_new = len(blank) == len(dirs) and not settings.cluster.join
+            step = _IMPORT_IN_PLACE if is_new else _IMPORT_ELSEWHERE
+            yield f"dirs: {path} contains MinIO data, which objstore has not changed. {step}"
         elif len(dirs) > 1 and str(path) in _COMMAND_WORDS and not path.exists():
             yield (
                 f"dirs: {str(path)!r} looks like part of a command, not a directory. For MinIO's command line, run "

@@ -25,6 +25,7 @@ from objstore.cluster.drive_records import (
 )
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import DATA_RINGS
+from objstore.config.volumes import volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
@@ -414,5 +415,5 @@ def is_filesystem(directory: Path) -> bool:
         lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
     except OSError:
         return False
-    point = os.path.realpath(directory).replace(" ", "\\040")
+    point = os.path.realpath(volume_of(directory)).replace(" ", "\\040")
     return any(line.split()[3:5] == ["/", point] for line in lines)

@@ -38,6 +38,7 @@ import structlog
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import same_directory
+from objstore.config.volumes import volume_of
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
@@ -470,7 +471,7 @@ def check_directory(data_dir: DataDirectory) -> DriveState:
 
 def _state(data_dir: DataDirectory) -> DriveState:
     directory = data_dir.directory
-    if not _exists(directory):
+    if not _exists(volume_of(directory)):
         return DriveState.MISSING
     is_same = same_directory(directory, data_dir.device, data_dir.inode)
     identity = read_identity(directory, is_shared=data_dir.is_shared)
@@ -508,7 +509,7 @@ def _state_of(error: Exception) -> DriveState:
 
 def _last_change(directory: Path) -> int:
     """Return the latest mtime of a drive's root and shard directories, in nanoseconds. Raises `OSError`."""
-    newest = directory.stat().st_mtime_ns
+    newest = (directory if directory.exists() else volume_of(directory)).stat().st_mtime_ns
     for path in (directory / SHARDS_NAME, *directory.glob(f"{SHARDS_NAME}/*")):
         with contextlib.suppress(FileNotFoundError):
             newest = max(newest, path.stat().st_mtime_ns)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -14,6 +15,7 @@ from typing import Final, TypeVar
 import structlog
 from msgspec.structs import replace
 
+from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, volume_of
 from objstore.iam.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
@@ -102,7 +104,9 @@ class BucketDirectories(Job):
     def __init__(self, path: RequestPath, directories: Sequence[Path]) -> None:
         super().__init__()
         self._path = path
-        self._directories = directories
+        self._directories = [*map(volume_of, directories)]
+        if any(map(_is_beside_minio, directories)):
+            self._directories = []  # MinIO's bucket directories would bring deleted buckets back.
         self._created: set[Path] = set()
         self._misnamed: list[Path] | None = None
         self.rejected: dict[Path, str] = {}
@@ -138,6 +142,12 @@ class BucketDirectories(Job):
             with suppress(OSError):  # The drive monitor reports offline directories.
                 found |= foreign_directories(directory, is_shared=True)
         return found
+
+
+def _is_beside_minio(directory: Path) -> bool:
+    volume = volume_of(directory)
+    names = () if volume == directory else (MINIO_NAME, REMOVING_NAME)
+    return any(os.access(volume / name, os.F_OK) for name in names)
 
 
 def _remove_empty(folder: Path) -> None:

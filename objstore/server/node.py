@@ -16,6 +16,7 @@ import structlog
 from msgspec import Struct
 
 from objstore.api.app import NodeApp
+from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -94,6 +95,7 @@ class Node(Struct, frozen=True):
     run_job: Callable[[str, str], Coroutine[None, None, None]]
     """Offline: runs the job with a name, on one subject, until cancelled."""
     clock: Clock
+    control: ControlStore
 
 
 @asynccontextmanager
@@ -165,6 +167,7 @@ async def open_node(
             path.gateway.services.targets,
             runner.run_only,
             clock,
+            backend.control,
         )
 
 

@@ -72,7 +72,7 @@ IRREVERSIBLE = {
     ),
     *("pitr window", "snapshot remove", "master-key protect"),
     *("clock", "drive retire", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
-    *("snapshot restore", "snapshot schedule set"),
+    *("cleanup-minio", "snapshot restore", "snapshot schedule set"),
 }
 
 

@@ -92,6 +92,7 @@ async def administration(
     """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
     flags = {"dirs": tuple(dirs)} if dirs else {}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
+    dirs = settings.storage.dirs if dirs else ()
     own = of_main_store(settings.storage.dirs)
     keys = None if profile is not None else stored_root_keys(settings.access, own)
     if keys is None and profile is None:

@@ -244,6 +244,7 @@ def test_volumes_that_must_not_be_formatted():
     assert "photos contains files" in problems("data", bucket_directories=True)
     Path("data/.minio.sys").mkdir()
     assert "contains MinIO data" in problems("data")
+    assert "OBJSTORE_IMPORT_MINIO=true" in problems("data")
     assert "access level" in problems("new", buckets=("box:open",))
     assert "at most one `*`" in problems("new", default_cors_origins=("*.*",))
 

@@ -1,0 +1,139 @@
+"""The import before a server's first start on MinIO's volumes.
+
+The store is opened on a private loopback port for the importer, and closed again. Meanwhile the public port has the startup gate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from objstore.cli.swap.process import ImportJob, Message, run_importer
+from objstore.cli.swap.record import ImportRecord, load_record, report_file, save_record
+from objstore.cli.swap.space import needed_bytes, require_space
+from objstore.cli.swap.survey import fingerprints, stamp, total
+from objstore.clock import SystemClock
+from objstore.config.addresses import Address
+from objstore.config.minio.variables import MinioVariables
+from objstore.config.settings import ListenSettings, Settings
+from objstore.config.sockets import bind
+from objstore.config.volumes import STORE_NAME, volume_of
+from objstore.importer.minio.activity import require_stopped
+from objstore.importer.minio.encryption import Secrets
+from objstore.importer.minio.installation import open_installation
+from objstore.importer.options import MinioDrives
+from objstore.model.import_progress import ImportFailure, ImportProgress
+from objstore.model.limits import MIB
+from objstore.model.plural import counted
+from objstore.model.sizes import format_size
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
+from objstore.outbound.s3 import S3Endpoint
+from objstore.server.http.listener import Listener
+from objstore.server.node import Node, open_node
+from objstore.tasks import background
+
+__all__ = ["import_volumes"]
+
+_LOG_EVERY_TICKS: Final = 5
+_FULL_BYTES: Final = 16 * MIB
+"""With less free space, failures are probably due to that, and cannot be accepted."""
+_DELETED: Final = f"MinIO no longer has this bucket of an earlier attempt; to start over, remove {STORE_NAME} from each volume"
+
+_log = structlog.get_logger("objstore.import")
+
+
+async def import_volumes(
+    settings: Settings, readiness: Readiness, present: set[str], *, ignore_etags: bool
+) -> None:
+    """Start or resume the import, and record its end. `present` are the store's buckets. Raises `StartupError`."""
+    volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
+    require_stopped(volumes)
+    before, drives = stamp(volumes), MinioDrives(volumes, _secrets())
+    readiness.step = "checking the free space for the import from MinIO"
+    _log.info("minio_import_started", volumes=[*map(str, volumes)], step=readiness.step)
+    installation = await asyncio.to_thread(open_installation, drives)
+    buckets = await asyncio.to_thread(installation.buckets)
+    require_space(settings, await total(needed_bytes(settings, installation.sizes())))
+    found = await fingerprints(volumes, buckets)
+    readiness.step = "importing from MinIO"
+    async with _private_server(settings) as (node, endpoint):
+        if (record := await load_record(node.control)) and record.finished_at:
+            return
+        await save_record(node.control, ImportRecord())
+        report = report_file(settings.storage.dirs)
+        report.parent.mkdir(mode=0o700, exist_ok=True)
+        job = ImportJob([*map(str, volumes)], drives.secrets, endpoint, str(report), ignore_etags)
+        last = await _run(job, readiness)
+        if stamp(volumes) != before:
+            cause = "MinIO has used the volumes during the import"
+            raise StartupError(cause, next_step="stop MinIO, and start the server again to resume")
+        for name in sorted(present.difference(buckets)):
+            last.progress.failed += 1
+            last.progress.failures.append(ImportFailure(name, "", "", _DELETED))
+        if failed := last.progress.failed:
+            require_space(settings, _FULL_BYTES)
+            if not settings.storage.import_minio_accept_failures:
+                raise _failure_error(last.progress, report)
+        now = node.clock.now()
+        record = ImportRecord(now, failed, last.unverified, (*buckets,), (*found,), before)
+        await save_record(node.control, record)
+    _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)
+
+
+def _secrets() -> Secrets:
+    variables = MinioVariables(os.environ)
+    user = variables.secret("MINIO_ROOT_USER") or variables.secret("MINIO_ACCESS_KEY")
+    password = variables.secret("MINIO_ROOT_PASSWORD") or variables.secret("MINIO_SECRET_KEY")
+    return Secrets(user, password, variables.text("MINIO_KMS_SECRET_KEY"))
+
+
+@asynccontextmanager
+async def _private_server(settings: Settings) -> AsyncIterator[tuple[Node, S3Endpoint]]:
+    """Configured buckets are left to the real start, which does not change those that were imported."""
+    listen = ListenSettings(console_address="")
+    private = replace(settings, workers=1, listen=listen, s3=replace(settings.s3, buckets=()))
+    async with open_node(private, clock=SystemClock()) as node:
+        listener, sockets = Listener(node.app, listen), bind(Address("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{sockets[0].getsockname()[1]}"
+        keys = node.root_keys.access_key, node.root_keys.secret_key.reveal()
+        await listener.start(sockets)
+        try:
+            async with background(listener.sweep):
+                yield node, S3Endpoint(url, *keys, settings.s3.region)
+        finally:
+            await listener.drain(0.0)
+
+
+async def _run(job: ImportJob, readiness: Readiness) -> Message:
+    ticks = count()
+
+    def show(message: Message) -> None:
+        progress = message.progress
+        copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
+        left = f"{progress.versions_left:,} versions ({format_size(progress.bytes_left)})"
+        left = left if progress.is_listed else "an unknown number"
+        readiness.step = f"importing from MinIO: {copied} copied, {left} left"
+        if message.text:
+            _log.warning("minio_import_finding", finding=message.text)
+        elif next(ticks) % _LOG_EVERY_TICKS == 0:
+            _log.info("minio_import_progress", copied=copied, left=left, failed=progress.failed)
+
+    return await run_importer(job, show)
+
+
+def _failure_error(progress: ImportProgress, report: Path) -> StartupError:
+    return StartupError(
+        f"the import from MinIO has {counted(progress.failed, 'failure')}; its report is {report}",
+        *(f"{one.bucket}/{one.key}: {one.reason}".lstrip("/: ") for one in progress.failures),
+        next_step="remove the causes and start again, or go back to MinIO, whose files are unchanged. To serve without "
+        "what has failed, also set OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES=true",
+    )

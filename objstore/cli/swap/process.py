@@ -1,0 +1,119 @@
+"""The importer's process. Being separate, it has a CPU of its own and cannot delay the server's liveness probe.
+
+It reads one `ImportJob` from standard input, writes `Message` lines, and exits when the server closes that input or is killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from threading import Thread
+from typing import Final
+
+import msgspec
+import uvloop
+
+from objstore.clock import SystemClock
+from objstore.importer.minio.encryption import Secrets
+from objstore.importer.options import ImportOptions, Location, MinioDrives
+from objstore.importer.report import Report
+from objstore.model.import_progress import ImportProgress
+from objstore.model.startup import StartupError
+from objstore.outbound.s3 import S3Endpoint
+
+__all__ = ["ImportJob", "Message", "run_importer"]
+
+_LINE_BYTES_MAX: Final = 1 << 20
+
+
+class ImportJob(msgspec.Struct, frozen=True):
+    """What the server asks of the process."""
+
+    volumes: list[str]
+    secrets: Secrets
+    destination: S3Endpoint
+    report: str
+    ignore_etags: bool
+
+
+class Message(msgspec.Struct, frozen=True):
+    """The state of the import, with a warning or a failure if there is `text`."""
+
+    progress: ImportProgress
+    unverified: int
+    text: str
+
+
+class _OwnStore(Location):
+    def __str__(self) -> str:
+        """The journal names its destination, and must stay valid although each attempt has another port."""
+        return "this store"
+
+
+async def run_importer(job: ImportJob, on_message: Callable[[Message], None]) -> Message:
+    """Run one pass, and return its last message. Raises `StartupError` unless the pass reached its end."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", __name__),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        env={name: text for name, text in os.environ.items() if name[-6:].lower() != "_proxy"},
+        limit=_LINE_BYTES_MAX,
+        start_new_session=True,
+    )
+    last = Message(ImportProgress(), 0, "")
+    try:
+        if process.stdin and process.stdout:
+            process.stdin.write(msgspec.json.encode(job) + b"\n")
+            async for line in process.stdout:
+                on_message(last := msgspec.json.decode(line, type=Message))
+        code = await process.wait()
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    if cause := f"its process exited with code {code}" if code else last.progress.error:
+        raise StartupError(
+            f"the import from MinIO did not finish: {cause}",
+            next_step="remove the cause, and start the server again to resume",
+        )
+    return last
+
+
+def _main() -> None:
+    job = msgspec.json.decode(sys.stdin.buffer.readline(), type=ImportJob)
+    Thread(target=_exit_with_server, daemon=True).start()
+    from objstore.importer.run import run_import  # noqa: PLC0415 - the server does not need it
+
+    def send(text: str = "") -> None:
+        message = Message(report.progress, report.size_only, text)
+        sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
+        sys.stdout.buffer.flush()
+
+    report = Report(Path(job.report), (), send)
+    options = ImportOptions(
+        source=MinioDrives(tuple(map(Path, job.volumes)), job.secrets),
+        destination=_OwnStore(job.destination),
+        journal=Path(job.report).with_name("journal.db"),
+        ignore_etags=job.ignore_etags,
+        # No client has written to the store, so whatever differs there is from an earlier attempt.
+        overwrite=True,
+        force_configuration=True,
+    )
+    try:
+        uvloop.run(run_import(options, report, SystemClock(), send))
+    except (StartupError, OSError) as error:
+        report.progress.error = str(error).replace("\n", "; ")
+    send()
+
+
+def _exit_with_server() -> None:
+    os.read(0, 1)
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    _main()

@@ -1,0 +1,138 @@
+"""The in-place import and `cleanup-minio`, on a constructed volume with MinIO's plain-file layout."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+import shutil
+from functools import partial
+
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.main import cli
+from objstore.cli.server import translate
+from objstore.cli.swap import old_files
+from objstore.cli.swap.record import inspect_store
+from objstore.cli.swap.space import needed_bytes
+from objstore.cli.swap.start import open_imported
+from objstore.clock import SystemClock
+from objstore.config.validation import check
+from objstore.config.volumes import STORE_NAME, store_directories
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
+from objstore.server.node import open_node
+
+pytestmark = pytest.mark.usefixtures("small_layout")
+
+
+def write(path, content=b""):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+
+
+@pytest.fixture
+def volume(tmp_path):
+    volume, body = tmp_path / "data", bytes(200_000)
+    metadata = json.dumps({"meta": {"etag": hashlib.md5(body).hexdigest()}})
+    write(volume / ".minio.sys/format.json", b'{"format":"fs","id":"1"}')
+    write(volume / ".minio.sys/buckets/tmp/a/b/fs.json", metadata.encode())
+    write(volume / "tmp/a/b", body)
+    (volume / "empty").mkdir()
+    return volume
+
+
+def settings_of(*volumes, **values):
+    values = {"import_minio": "true", "workers": "1", **values}
+    environ = {f"OBJSTORE_{name.upper()}": value for name, value in values.items()}
+    return translate([*map(str, volumes)], {}, environ).settings
+
+
+def start(volume, **values):
+    """Open and close the store. Return the banner."""
+
+    async def run():
+        opener, settings = partial(open_node, clock=SystemClock()), settings_of(volume, **values)
+        async with open_imported(opener, settings, Readiness(), ignore_etags=False) as node:
+            return "\n".join(node.notices)
+
+    return asyncio.run(run())
+
+
+def command(*words):
+    result = CliRunner().invoke(cli, [*map(str, words)], standalone_mode=False)
+    return result.return_value, result.output
+
+
+def refusal(volume):
+    code, output = command("cleanup-minio", volume)
+    assert code == 2
+    assert (volume / "tmp/a/b").exists()
+    return output
+
+
+def test_the_old_files_are_removed_only_while_the_store_has_everything(volume, tmp_path):
+    assert "no store" in refusal(volume)
+    assert "cleanup-minio" in start(volume)
+    (volume / ".minio.sys/tmp").mkdir()
+    assert "NOT IMPORTED" not in start(volume, import_minio="false")
+
+    write(volume / "tmp/new")
+    os.utime(volume / ".minio.sys/tmp", (0, 0))
+    for _ in range(2):
+        assert "NOT IMPORTED" in start(volume)
+    assert "has written" in refusal(volume)
+    (volume / "tmp/new").unlink()
+
+    (shard,) = volume.glob(f"{STORE_NAME}/shards/*/*")
+    shard.rename(tmp_path / "shard")
+    assert "damaged" in refusal(volume)
+    (tmp_path / "shard").rename(shard)
+
+    assert json.loads(command("cleanup-minio", volume, "--dry-run", "--json")[1])["files"] == 3
+    old_files.begin_removal([volume])
+    assert "Removed 3 files" in command("cleanup-minio", volume)[1]
+    assert [path.name for path in volume.iterdir()] == [STORE_NAME]
+    assert command("check", volume)[0] == 0
+    assert command("backup", volume, "--to", tmp_path / "backups")[0] == 0
+    (volume / "made").mkdir()
+    assert "MinIO" not in start(volume)
+    assert inspect_store([volume / STORE_NAME])[1] == {"tmp", "empty", "made"}
+
+
+def test_failures_stop_the_start_until_they_are_accepted(volume):
+    write(volume / "tmp/a/b", b"damaged")
+    with pytest.raises(StartupError, match=r"report.jsonl\ntmp/a/b"):
+        start(volume)
+    with pytest.raises(StartupError, match="OBJSTORE_IMPORT_MINIO=true"):
+        start(volume, import_minio="false")
+    (volume / "empty").rmdir()
+    assert "2 failures" in start(volume, import_minio_accept_failures="true")
+    assert "INCOMPLETE" in start(volume, import_minio="false")
+    assert "2 failures" in refusal(volume)
+
+
+def test_nothing_is_written_without_enough_space(volume):
+    os.truncate(volume / "tmp/a/b", shutil.disk_usage(volume).total)
+    with pytest.raises(StartupError, match="not enough free space"):
+        start(volume)
+    assert not (volume / STORE_NAME).exists()
+
+
+@pytest.mark.parametrize(("size", "factor"), [(16_000, 3), (400_000, 3), (10_000_000, 2)])
+def test_the_estimate_includes_redundancy(size, factor, tmp_path):
+    needed = sum(needed_bytes(settings_of(tmp_path / "d{1...4}"), [size]))
+    assert needed == pytest.approx(size * factor, rel=0.05)
+
+
+def test_only_a_new_standalone_store_goes_beside_minio(volume, tmp_path):
+    blank, store = tmp_path / "blank", tmp_path / "store"
+    write(store / "objstore-drive.json")
+    assert settings_of(blank).storage.dirs == (blank,)
+    assert settings_of(store, volume).storage.dirs == (store, volume)
+    assert "import DIR" in str(check(settings_of(volume, join="127.0.0.1:1")))
+    (volume / STORE_NAME).mkdir()
+    nested = volume / STORE_NAME, blank / STORE_NAME
+    assert store_directories([volume, blank]) == store_directories(nested) == nested
