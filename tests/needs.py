@@ -45,6 +45,10 @@ PLAYWRIGHT = BROWSER_ENVIRONMENT.joinpath(
     *("lib", "python{}.{}".format(*sys.version_info), "site-packages")
 )
 """The site-packages directory from which the console tests import Playwright."""
+EARLIER_MINIOS = {
+    release: CLIENTS_CACHE / f"minio-{release}/bin/minio"
+    for release in ("2023.08", "2024.02", "2024.12")
+}
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
@@ -300,6 +304,11 @@ NEEDS = {
     ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
     "minio": Need("a MinIO server as the source of imports", programs("minio"), GET_CONDA),
+    "earlier-minios": Need(
+        "the drives of earlier MinIO releases",
+        programs(*map(str, EARLIER_MINIOS.values())),
+        "run `make clients-all` (needs micromamba)",
+    ),
     "nats": Need("notifications to NATS", programs("nats-server"), f"{GET} as root"),
     "redis": Need("notifications to Redis", programs("redis-server"), f"{GET} as root"),
     "mqtt": Need("notifications over MQTT", programs("mosquitto"), f"{GET} as root"),
@@ -337,6 +346,7 @@ OPTIONAL_IN_CI = {
     "iceberg-java": "only an extended test uses it",
     "trino": "only an extended test uses it",
     "samba": "only an extended test uses it",
+    "earlier-minios": "only extended tests use them",
     "litestream": "takes many minutes to compile",
     "opentofu": "its AWS provider takes 1.3 GB",
 }

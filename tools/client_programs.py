@@ -78,6 +78,8 @@ OPENTOFU_PACKAGES = ("opentofu", "terraform-provider-aws")
 """Installed only with `all`, because the provider takes 1.3 GB."""
 JDK_PACKAGES = ("openjdk=25",)
 """Trino needs a newer Java than Debian 12 has. Installed only with `all`."""
+MINIO_RELEASES = ("2023.08", "2024.02", "2024.12")
+"""The earlier releases that conda-forge has, whose drives the extended tests import. Installed only with `all`."""
 GO_COMMANDS = {
     "litestream": "github.com/benbjohnson/litestream/cmd/litestream@v0.5.18",
     "rclone": "github.com/rclone/rclone@v1.75.1",
@@ -117,6 +119,9 @@ def main(arguments: list[str]) -> int:
         results.append(_report("iceberg-java", lambda: build("iceberg-java", build_java)))
         results.append(_report("jdk", lambda: install_conda("jdk", JDK_PACKAGES)))
         results.append(_report("trino", lambda: build("trino", fetch_jars)))
+        for release in MINIO_RELEASES:
+            name, package = f"minio-{release}", f"minio-server={release}"
+            results.append(_report(name, partial(install_conda, name, (package,))))
         results += [_report(name, partial(compile_command, name)) for name in GO_COMMANDS]
     return 0 if all(results) else 1
 

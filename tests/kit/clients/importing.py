@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-__all__ = ["PROGRAM", "bucket_state", "import_environment", "put_parts"]
+__all__ = ["PROGRAM", "bucket_state", "drive_import_environment", "import_environment", "put_parts"]
 
 PROGRAM = Path(sys.executable).with_name("objstore-node")
 _FIELDS = (
@@ -25,6 +25,14 @@ def import_environment(source: Any, destination: Any, state: Path) -> dict[str, 
         "DESTINATION_SECRET_KEY": destination.secret_key,
         "XDG_STATE_HOME": str(state),
     }
+
+
+def drive_import_environment(minio: Any, destination: Any, state: Path) -> dict[str, str]:
+    """Return the variables for an import from the drives of a `MinioServer`."""
+    variables = import_environment(minio, destination, state)
+    del variables["SOURCE_ACCESS_KEY"], variables["SOURCE_SECRET_KEY"]
+    names = ("MINIO_KMS_SECRET_KEY", "MINIO_ROOT_USER")
+    return variables | {name: minio.environment[name] for name in names}
 
 
 def put_parts(

@@ -1,4 +1,4 @@
-"""A real MinIO server or cluster on the loopback interface."""
+"""A real MinIO server on the loopback interface, or a cluster on simulated hosts."""
 
 from __future__ import annotations
 
@@ -7,14 +7,18 @@ import os
 import shutil
 import ssl
 import subprocess
+from collections.abc import Sequence
 from contextlib import closing, suppress
+from itertools import cycle
 from pathlib import Path
 from typing import Any, Self
 
 import boto3
+from botocore.exceptions import ClientError
 
 from objstore.testing.ports import free_port
 from objstore.testing.server import TlsFiles
+from tests.kit.machines.hosts import Hosts
 from tests.kit.waiting import wait_until
 
 __all__ = ["MinioServer"]
@@ -23,8 +27,8 @@ __all__ = ["MinioServer"]
 class MinioServer:
     """Runs `minio` from the directory `programs`, with its data and settings below `directory`.
 
-    The drives are spread over `nodes` processes. `binary` selects another release. Changes to `binary`, `environment`, `options`
-    and `pools` apply at the next start. `MINIO_ERASURE_SET_DRIVE_COUNT` divides each pool into several erasure sets.
+    `binary` selects another release. Changes to `binary`, `environment`, `options` and `pools` apply at the next start.
+    `MINIO_ERASURE_SET_DRIVE_COUNT` divides each pool into several erasure sets.
     """
 
     access_key = "minio-root"
@@ -36,16 +40,16 @@ class MinioServer:
         directory: Path,
         drives: int = 1,
         *,
-        nodes: int = 1,
         binary: Path | None = None,
     ) -> None:
         self._programs, self._directory = programs, directory
-        self._ports = [free_port() for _ in range(nodes)]
+        self._nodes: dict[str, Sequence[str]] = {f"127.0.0.1:{free_port()}": ()}
+        """The command prefix of each node, by its address."""
         self._processes: list[subprocess.Popen[bytes]] = []
         self._authority: str | None = None
         self.binary = binary or programs / "minio"
         self.options: list[str] = []
-        self.endpoint_url = f"http://127.0.0.1:{self._ports[0]}"
+        self.endpoint_url = f"http://{next(iter(self._nodes))}"
         self.environment = {
             "PATH": os.environ["PATH"],
             "HOME": str(directory),
@@ -84,6 +88,12 @@ class MinioServer:
         self.pools[f"{self._directory / name}{{1...{drives}}}"] = paths
         self.environment["MINIO_CI_CD"] = "1"  # Permits drives on the root filesystem.
 
+    def distribute(self, hosts: Hosts, count: int) -> None:
+        """Spread the drives over `count` hosts. In a container, MinIO accepts no loopback addresses for a cluster."""
+        self._nodes = {f"{hosts.address(n)}:9000": hosts.prefix(n) for n in range(count)}
+        self.endpoint_url = f"http://{next(iter(self._nodes))}"
+        self.environment["MC_HOST_minio"] = self.url_with_keys
+
     def use_tls(self, files: TlsFiles) -> None:
         certificates = self._directory / ".minio/certs"
         certificates.mkdir(parents=True, exist_ok=True)
@@ -96,18 +106,19 @@ class MinioServer:
     def start(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
         volumes = list(self.pools)
-        if len(self._ports) > 1:
+        if len(self._nodes) > 1:
             volumes = [
-                f"http://127.0.0.1:{self._ports[number % len(self._ports)]}{drive}"
-                for number, drive in enumerate(self.drives)
+                f"http://{node}{drive}" for node, drive in zip(cycle(self._nodes), self.drives)
             ]
         command = [str(self.binary), "server", "--quiet", *self.options]
         try:
-            for port in self._ports:
-                node = [*command, "--address", f"127.0.0.1:{port}", *volumes]
+            for address, prefix in self._nodes.items():
+                node = [*prefix, *command, "--address", address, *volumes]
                 process = subprocess.Popen(node, env=self.environment, cwd=self._directory)
                 self._processes.append(process)
-            wait_until(lambda: all(map(self._is_ready, self._ports)), "MinIO")
+            wait_until(lambda: all(map(self._is_ready, self._nodes)), "MinIO")
+            if len(self._nodes) > 1:
+                wait_until(self._writes_to_all_drives, "MinIO's drives", every_s=1)
         except BaseException:
             self.stop()
             raise
@@ -140,12 +151,25 @@ class MinioServer:
             check=True,
         ).stdout.decode(errors="replace")
 
-    def _is_ready(self, port: int) -> bool:
+    def _writes_to_all_drives(self) -> bool:
+        """A node reports a healthy cluster before it has connected to the other nodes' drives."""
+        s3 = self.client()
+        with suppress(ClientError):
+            s3.create_bucket(Bucket="probe")
+        with suppress(ClientError):
+            s3.put_object(Bucket="probe", Key="key")
+            if all((drive / "probe/key").exists() for drive in self.drives):
+                s3.delete_object(Bucket="probe", Key="key")
+                s3.delete_bucket(Bucket="probe")
+                return True
+        return False
+
+    def _is_ready(self, address: str) -> bool:
         assert all(process.poll() is None for process in self._processes), "MinIO did not start"
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+        connection = http.client.HTTPConnection(address, timeout=30)
         if self._authority:
             context = ssl.create_default_context(cafile=self._authority)
-            connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=30, context=context)
+            connection = http.client.HTTPSConnection(address, timeout=30, context=context)
         with suppress(OSError), closing(connection):
             connection.request("GET", "/minio/health/cluster")
             return connection.getresponse().status == 200

@@ -135,7 +135,15 @@ def test_file_times_include_running_servers_and_failures_print_immediately(run_p
 @pytest.mark.parametrize("name", needs.NEEDS)
 def test_check_fails_for_each_missing_prerequisite_that_is_not_optional(monkeypatch, capsys, name):
     monkeypatch.setattr(needs, "why_not", lambda asked: f"no {name}" if asked == name else "")
-    if name in {"more-clients", "iceberg-java", "trino", "litestream", "opentofu", "samba"}:
+    if name in {
+        "more-clients",
+        "iceberg-java",
+        "trino",
+        "litestream",
+        "opentofu",
+        "samba",
+        "earlier-minios",
+    }:
         needs.check()
         assert "are present" in capsys.readouterr().out
     else:
