@@ -19,7 +19,6 @@ from objstore.importer.context import Context
 from objstore.importer.iam_admin import AdminClient, Kind
 from objstore.importer.iam_export import IamExport
 from objstore.importer.iam_policies import converted, grants, is_built_in, is_stock, warnings_for
-from objstore.importer.options import Location
 from objstore.importer.records import ItemError
 from objstore.importer.retry import is_outage
 from objstore.model.distinguished_names import dn_key, is_dn
@@ -52,13 +51,18 @@ class IamImport:
             context.report,
         )
         self._admin, self._export = AdminClient(context, client), export
+        expired = {
+            name
+            for name, one in export.svcaccts.items()
+            if 0 < (parse_time(one.expiration or "") or 0) <= context.clock.now()
+        }
         self._names: dict[Kind, Collection[str]] = {
             "policy": export.policies,
             "group": export.groups,
             "user": export.users,
             "LDAP group": (),
             "LDAP user": (),
-            "service account": export.svcaccts,
+            "service account": dict.fromkeys(sorted(export.svcaccts.keys() - expired)),
         }
         self._external: dict[Kind, dict[str, list[str]]] = {
             "LDAP group": export.external_groups(),
@@ -69,9 +73,9 @@ class IamImport:
         self._was_imported_elsewhere = False
         """Whether the destination has exported keys that this journal does not know."""
         counts = f"{len(export.policies)} policies, {len(export.users)} users, {len(export.groups)} groups"
-        self._report.show(
-            f"The IAM export has {counts} and {len(export.svcaccts)} service accounts."
-        )
+        self._report.show(f"MinIO has {counts} and {len(export.svcaccts)} service accounts.")
+        for name in sorted(expired):
+            self._warn("service account", name, "it is skipped because it has expired")
 
     async def run(self) -> bool:
         """Return whether nothing failed."""
@@ -84,6 +88,9 @@ class IamImport:
         for (kind, names), write in zip(self._names.items(), writers, strict=True):
             for name in names:
                 with self._reporting(kind, name):
+                    # An LDAP identity cannot be left out, so its writer blocks it.
+                    if kind not in self._external and (cause := self._export.obstacle(kind, name)):
+                        raise ItemError(cause)
                     await write(name)
                 if (kind, name) in self._failed and self._note(kind, name):
                     with self._reporting(kind, name):
@@ -108,7 +115,13 @@ class IamImport:
 
     async def _ldap_mapping(self, kind: Kind, dn: str) -> None:
         policies = self._external[kind][dn]
-        missing = [name for name in policies if ("policy", name) in self._failed]
+        missing = [
+            f"the policy {name} was not imported"
+            for name in policies
+            if ("policy", name) in self._failed
+        ]
+        if obstacle := self._export.obstacle(kind, dn):
+            missing.append(f"of {obstacle}")
         if not missing and self._is_current(kind, dn, policies):
             return
         present = await self._admin.find(kind, dn)
@@ -127,9 +140,7 @@ class IamImport:
             self._warn(kind, dn, "it is skipped because the directory no longer has it")
             return
         if missing:
-            raise ItemError(
-                f"it is denied everything because the policy {missing[0]} was not imported"
-            )
+            raise ItemError(f"it is denied everything because {missing[0]}")
         self._record(kind, dn, _digest(policies))
 
     async def _policy(self, name: str) -> None:
@@ -223,15 +234,16 @@ class IamImport:
 
     async def _service_account(self, name: str) -> None:
         kind: Kind = "service account"
-        account, source = self._export.svcaccts[name], self._options.source
-        is_root = isinstance(source, Location) and account.parent == source.endpoint.access_key
+        account = self._export.svcaccts[name]
+        is_root = bool(account.parent) and account.parent == self._options.source_root
         is_known = account.parent in self._export.users or (
             self._has_ldap and is_dn(account.parent)
         )
         user = account.parent if is_known else None
         if user is None and not is_root:
             raise ItemError(
-                f"its owner {account.parent} is neither an exported user nor SOURCE_ACCESS_KEY"
+                f"its owner {account.parent} is neither a user of MinIO nor its root user "
+                "(SOURCE_ACCESS_KEY, or MINIO_ROOT_USER for drives)"
             )
         self._require("user", [account.parent])
         policy = converted(account.limit) if account.limit else {}
@@ -303,15 +315,15 @@ class IamImport:
                 with self._reporting(kind, name):
                     if await self._admin.find(kind, name) is not None:
                         if self._options.no_delete:
-                            raise ItemError("the export no longer has it, but --no-delete keeps it")
+                            raise ItemError("MinIO no longer has it, but --no-delete keeps it")
                         await self._admin.delete(kind, name)
-                        self._announce(f"the {kind} {name}, which the export no longer has")
+                        self._announce(f"the {kind} {name}, which MinIO no longer has")
                     if not self._options.dry_run:
                         self._journal.remove_note(f"iam/{kind}/{name}")
 
     async def _list_unknown(self) -> None:
         """Name the identities that MinIO may have deleted after an import with another journal."""
-        reason = "the destination has it, but the export does not; remove it if MinIO deleted it"
+        reason = "the destination has it, but MinIO does not; remove it if MinIO deleted it"
         for kind, name in await self._admin.key_holders():
             if name not in self._names[kind] and not self._note(kind, name):
                 if self._was_imported_elsewhere:

@@ -11,22 +11,36 @@ import msgspec
 
 from objstore.model.startup import StartupError
 
-__all__ = ["IamExport", "ServiceAccount", "read_export"]
+__all__ = ["Group", "IamExport", "PolicyMapping", "ServiceAccount", "User", "read_export"]
 
 _MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
+_TABLES: Final = {
+    "policy": ("policies",),
+    "group": ("groups", "group_mappings"),
+    "user": ("users", "user_mappings"),
+    "LDAP group": ("group_mappings",),
+    "LDAP user": ("user_mappings", "stsuser_mappings"),
+    "service account": ("svcaccts",),
+}
 
 
-class _User(msgspec.Struct, rename="camel"):
+class User(msgspec.Struct, rename="camel"):
+    """A user of MinIO's own, whose name is its access key."""
+
     secret_key: str
     status: str = "enabled"
 
 
-class _Group(msgspec.Struct):
+class Group(msgspec.Struct):
+    """A group of MinIO's own users."""
+
     members: list[str] | None = None
     status: str = "enabled"
 
 
-class _Mapping(msgspec.Struct):
+class PolicyMapping(msgspec.Struct):
+    """The policies of a user or group, separated by commas."""
+
     policy: str = ""
 
     @property
@@ -52,15 +66,37 @@ class ServiceAccount(msgspec.Struct, rename="camel"):
 
 
 class IamExport(msgspec.Struct):
-    """Each field is the JSON file of that name."""
+    """Each table is the JSON file of that name."""
 
     policies: dict[str, dict[str, Any]] = {}
-    users: dict[str, _User] = {}
-    groups: dict[str, _Group] = {}
+    users: dict[str, User] = {}
+    groups: dict[str, Group] = {}
     svcaccts: dict[str, ServiceAccount] = {}
-    user_mappings: dict[str, _Mapping] = {}
-    group_mappings: dict[str, _Mapping] = {}
-    stsuser_mappings: dict[str, _Mapping] = {}
+    user_mappings: dict[str, PolicyMapping] = {}
+    group_mappings: dict[str, PolicyMapping] = {}
+    stsuser_mappings: dict[str, PolicyMapping] = {}
+    obstacles: dict[str, dict[str, str]] = {}
+    """Why records on MinIO's drives cannot be used, by table and name."""
+
+    def reject(self, table: str, name: str, reason: str) -> None:
+        """Record an obstacle. The table gets a placeholder, so that the entity counts neither as deleted nor as unattached."""
+        placeholders = {
+            "policies": {},
+            "users": User("", "disabled"),
+            "groups": Group(),
+            "svcaccts": ServiceAccount("", "", status="off"),
+        }
+        getattr(self, table)[name] = placeholders.get(table, PolicyMapping())
+        self.obstacles.setdefault(table, {})[name] = reason
+
+    def obstacle(self, kind: str, name: str) -> str:
+        """Return why the records of an entity cannot be used, or an empty string."""
+        for table in _TABLES[kind]:
+            if reason := self.obstacles.get(table, {}).get(name):
+                return f"its list of policies: {reason}" if "mappings" in table else reason
+        if kind == "user" and (groups := self.obstacles.get("groups")):
+            return f"it may be in the unreadable group {min(groups)}, which may deny access; create it at the destination"
+        return ""
 
     def user_policies(self, name: str) -> list[str]:
         return self._existing(self.user_mappings.get(name))
@@ -86,7 +122,7 @@ class IamExport(msgspec.Struct):
         others = sorted(self.group_mappings.keys() - self.groups.keys())
         return {name: self.group_policies(name) for name in others}
 
-    def _existing(self, mapping: _Mapping | None) -> list[str]:
+    def _existing(self, mapping: PolicyMapping | None) -> list[str]:
         """MinIO keeps mappings to deleted policies, which have no effect."""
         return sorted(self.policies.keys() & mapping.names) if mapping else []
 
@@ -98,7 +134,7 @@ def read_export(file: Path | BinaryIO) -> IamExport:
         with zipfile.ZipFile(file) as archive:
             for member in archive.namelist():
                 name = member.rpartition("/")[2].removesuffix(".json")
-                if name in IamExport.__struct_fields__:
+                if any(name in tables for tables in _TABLES.values()):
                     with archive.open(member) as content:
                         text = content.read(_MEMBER_BYTES_MAX).decode("utf-8-sig")
                     documents[name] = msgspec.json.decode(text) or {}

@@ -17,13 +17,28 @@ from objstore.policy.minio import (
     lost_permissions,
 )
 
-__all__ = ["converted", "grants", "is_built_in", "is_stock", "warnings_for"]
+__all__ = ["MINIO_POLICIES", "converted", "grants", "is_built_in", "is_stock", "warnings_for"]
 
 _STOCK_ACTIONS: Final = {
     "consoleAdmin": {"admin:*", "s3:*"},
     "diagnostics": {"admin:Prometheus", "admin:ServerInfo", "admin:ServerTrace"},
 }
 """What these built-in policies allow in every release of MinIO. Their other actions vary."""
+MINIO_POLICIES: Final[dict[str, dict[str, Any]]] = {
+    name: {
+        "Version": "2012-10-17",
+        "Statement": [
+            {"Effect": "Allow", "Action": sorted(actions), "Resource": ["arn:aws:s3:::*"]}
+        ],
+    }
+    for name, actions in {
+        **_STOCK_ACTIONS,
+        "readonly": {"s3:GetBucketLocation", "s3:GetObject"},
+        "readwrite": {"s3:*"},
+        "writeonly": {"s3:PutObject"},
+    }.items()
+}
+"""The built-in policies, which are on MinIO's drives only if an operator has replaced them."""
 
 
 def converted(document: dict[str, Any]) -> dict[str, Any]:

@@ -153,7 +153,7 @@ def test_a_later_export_takes_access_away(server, run_import, tmp_path):
     iam = server.client("iam", config=Config(parameter_validation=False))
     iam.update_access_key(UserName="locked", AccessKeyId="locked", Status="Inactive")
     iam.create_user(UserName="local")
-    assert "failure: user deleted: the export no longer" in run(second, "--no-delete").output
+    assert "failure: user deleted: MinIO no longer" in run(second, "--no-delete").output
     assert set(with_access()) == {"stays", "deleted", "gone"}
     second["policies"]["changed"] = first["policies"]["changed"]
     assert run(second).code == 0
