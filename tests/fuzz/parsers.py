@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
 import io
 import tempfile
 import zipfile
@@ -19,10 +20,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Final
 from urllib.parse import quote, urlencode
 
 import msgspec
+import xxhash
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.replication_verify import decode_position
@@ -50,7 +53,16 @@ from objstore.iceberg.state import decode_state, encode_state
 from objstore.importer.bucket_lifecycle import rules_of, translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
 from objstore.importer.iam_export import read_export
+from objstore.importer.iam_policies import converted as converted_policy
 from objstore.importer.listing import parse_page
+from objstore.importer.minio import s2, xlmeta
+from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.drives import parse_format
+from objstore.importer.minio.encryption import ObjectKey, Secrets, unseal
+from objstore.importer.minio.highwayhash import bitrot_hash
+from objstore.importer.minio.identities import read_identities
+from objstore.importer.minio.objects import checksum_headers
+from objstore.importer.minio.plain import parse_fs_json
 from objstore.importer.records import ItemError
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks
@@ -783,6 +795,72 @@ def fuzz_etcd_database(data: bytes) -> None:
     """The database of a stopped etcd member: a damaged one is reported as such, and never loops."""
     with suppress(ValueError):
         assert decode_etcd_state(data).cluster_version.isascii()
+
+
+_MINIO_SECRETS: Final = Secrets(kms_key="test:" + "A" * 43 + "=")
+
+
+def fuzz_minio_xlmeta(data: bytes) -> None:
+    """An `xl.meta` file, and its metadata section under a correct length and checksum."""
+    body, _, inline = data[13:].rpartition(b"\xce")
+    checksum = xxhash.xxh64_digest(body)[4:]
+    repaired = data[:8] + b"\xc6" + len(body).to_bytes(4) + body + b"\xce" + checksum + inline[4:]
+    for file in (data, repaired):
+        with suppress(ItemError):
+            xlmeta.parse(file)
+
+
+def fuzz_minio_records(data: bytes) -> None:
+    """`format.json`, `fs.json` and stored checksums."""
+    for parse in (parse_format, parse_fs_json, checksum_headers):
+        with suppress(ItemError):
+            parse(data)
+    assert len(bitrot_hash(data[:100])) == 32
+
+
+def fuzz_minio_s2(data: bytes) -> None:
+    """A compressed stream, and its first block under a correct length: chunk boundaries do not change the result."""
+
+    def result(*chunks: bytes) -> list[int] | None:
+        with suppress(ItemError):
+            return [hash(block) for block in s2.decompress(chunks)]
+        return None
+
+    assert result(data) == result(*(data[at : at + 7] for at in range(0, len(data), 7)))
+    result(data[:11], len(data[14:]).to_bytes(3, "little"), data[14:])
+
+
+def fuzz_minio_encryption(data: bytes) -> None:
+    """Lines of encryption metadata, or a DARE stream, of which nothing is accepted without its key."""
+    lines = (line.partition(b": ") for line in data.splitlines())
+    system = {f"x-minio-internal-server-side-encryption-{_text(one[0])}": one[2] for one in lines}
+    with suppress(ItemError):
+        unseal(_MINIO_SECRETS, "box", b"ctx/one", system)
+    key = ObjectKey(bytes(32), is_multipart=True, is_sse_kms=False)
+    assert not key.checksum(data)
+    with suppress(ItemError):
+        assert not any(key.decrypt([data], 1))
+    with suppress(ItemError):
+        key.etag(_text(data))
+
+
+def fuzz_minio_system_files(data: bytes) -> None:
+    """A path below `.minio.sys`, and the file's content on the next line. Without a path, it is the claims of a signed token."""
+    path, _, content = data.partition(b"\n")
+    if not path:
+        signed = b"e30." + base64.urlsafe_b64encode(content)
+        token = signed + b"." + base64.urlsafe_b64encode(hmac.digest(b"s", signed, "sha512"))
+        path = b"config/iam/service-accounts/a/identity.json"
+        content = b'{"secretKey":"s","parentUser":"ann","sessionToken":"%s"}' % token.rstrip(b"=")
+    stored = {_text(path): content}
+    files = SimpleNamespace(secrets=_MINIO_SECRETS, read=stored.get, paths=lambda _: iter(stored))
+    server_warnings(files)
+    with suppress(ItemError):
+        bucket_documents(files, "locked")
+    with suppress(ItemError):
+        export = read_identities(files)
+        for policy in (export.policies.get("deny"), *(a.limit for a in export.svcaccts.values())):
+            converted_policy(policy or {})
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -82,9 +82,8 @@ def fuzz_here(name: str, seconds: int, findings: Path) -> int:
     atheris.enabled_hooks.add(
         "str"
     )  # compares of text guide too; the hook of `re` fails on patterns of bytes
-    parser = load(atheris.instrument_imports(include=["objstore.s3", "objstore.model"])).PARSERS[
-        name
-    ]
+    packages = ["objstore.s3", "objstore.model", "objstore.importer.minio"]
+    parser = load(atheris.instrument_imports(include=packages)).PARSERS[name]
     with tempfile.TemporaryDirectory(prefix="objstore-fuzz-") as fresh:
         flags = {
             "max_total_time": seconds,

@@ -23,7 +23,8 @@ PARSERS = (
     "ciphertext", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
     "feed_token", "form", "forwarded", "headers",
     "iceberg", "iceberg_metadata", "import_settings", "import_source", "key_file", "ldap_filter", "lifecycle", "metadata",
-    "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
+    "minio_body", "minio_encryption", "minio_policy", "minio_records", "minio_s2", "minio_system_files", "minio_target",
+    "minio_xlmeta", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = scaled(0.2, 2.0)
@@ -59,7 +60,7 @@ def test_every_parser_has_a_corpus(functions):
     assert tuple(sorted(functions)) == PARSERS
     assert sorted(path.name for path in CORPUS.iterdir()) == list(PARSERS)
     assert all(inputs(name) for name in PARSERS)
-    assert sum(path.stat().st_size for path in CORPUS.rglob("*")) < CORPUS_BYTES_MAX
+    assert sum(path.stat().st_size for path in CORPUS.glob("*/*")) < CORPUS_BYTES_MAX
 
 
 @pytest.mark.parametrize("name", PARSERS)
