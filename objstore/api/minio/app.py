@@ -86,6 +86,8 @@ class MinioAdminApi:
         )
         self._deriving = ThreadPool(1, thread_name_prefix="argon2")
         """One Argon2id derivation at a time, because each takes 64 MiB."""
+        self._last_key: dict[tuple[str, bytes | None], BodyKey] = {}
+        """By secret and salt. The importer sends all its users under one salt."""
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         clock, observer = self._edge.clock, self._edge.observer
@@ -170,9 +172,13 @@ class MinioAdminApi:
         return self._pipeline.caller_of(proof, now), secret
 
     async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
-        return await asyncio.get_running_loop().run_in_executor(
+        loop = asyncio.get_running_loop()
+        key = self._last_key.get((secret, salt)) or await loop.run_in_executor(
             self._deriving, derive_key, secret, salt
         )
+        if salt is not None:
+            self._last_key = {(secret, salt): key}
+        return key
 
     def _error_reply(
         self, error: ObjstoreError, scope: MutableMapping[str, Any], request_id: str
