@@ -21,8 +21,7 @@ from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import expand
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
-from objstore.importer.minio.encryption import Secrets
-from objstore.importer.options import ImportOptions, Location, MinioDrives
+from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
 from objstore.importer.report import Report
 from objstore.model.startup import StartupError
 from objstore.outbound.credentials import ProviderChain

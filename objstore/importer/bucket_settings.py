@@ -13,13 +13,16 @@ from objstore.importer.remote import RemoteBucket
 from objstore.importer.retry import Retry
 from objstore.model.key_ids import key_name, names_default_key
 from objstore.policy.document import compile_bucket_policy
+from objstore.s3.xml import document, tag
 
 __all__ = [
+    "LOCK_ENABLED",
     "may_replicate_deletions",
     "read_setting",
     "translated_setting",
 ]
 
+LOCK_ENABLED: Final = document("ObjectLockConfiguration", tag("ObjectLockEnabled", "Enabled"))
 _CONTENT: Final = {
     "encryption": b"<Rule",
     "object-lock": b"<Rule",

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from objstore.importer.bucket_policy import denials_of
-from objstore.importer.bucket_settings import read_setting, translated_setting
+from objstore.importer.bucket_settings import LOCK_ENABLED, read_setting, translated_setting
 from objstore.importer.bucket_sharing import first_expiry, first_exposed_key, first_other_key
 from objstore.importer.journal import Journal
 from objstore.importer.options import ImportOptions
@@ -36,7 +36,6 @@ _AFTER_OBJECTS: Final = (
 """Default retention would also lock older versions, and lifecycle rules would act on incomplete histories."""
 _DEFAULTS: Final = ("encryption", "ownershipControls", "publicAccessBlock")
 """A new bucket can already have these."""
-_LOCK_ENABLED: Final = document("ObjectLockConfiguration", tag("ObjectLockEnabled", "Enabled"))
 _WITHDRAWN: Final = "withdrawn"
 _VERSIONING_OPTIONS: Final = {
     r"<ExcludedPrefixes>\s*<Prefix>([^<]*)": "the excluded prefix {} is not imported, so overwrites there keep versions",
@@ -291,7 +290,7 @@ class BucketSetup:
 
     async def _write(self, name: str, setting: Setting) -> None:
         if name == "object-lock" and not setting.body:
-            setting = Setting(_LOCK_ENABLED)
+            setting = Setting(LOCK_ENABLED)
         await self._send("PUT" if setting.body else "DELETE", name, setting)
 
     async def _send(self, method: str, name: str, setting: Setting) -> None:

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from objstore.importer.minio.encryption import Secrets
 from objstore.outbound.s3 import S3Endpoint
 
-__all__ = ["ImportOptions", "Location", "MinioDrives"]
+__all__ = ["ImportOptions", "Location", "MinioDrives", "Secrets"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +23,15 @@ class Location:
     def __str__(self) -> str:
         prefix = self.prefix.decode(errors="replace")
         return "/".join(filter(None, (self.endpoint.url, self.bucket, prefix)))
+
+
+@dataclass(frozen=True, slots=True)
+class Secrets:
+    """The values of MINIO_ROOT_USER, MINIO_ROOT_PASSWORD and MINIO_KMS_SECRET_KEY."""
+
+    root_user: str = ""
+    root_password: str = field(default="", repr=False)
+    kms_key: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from objstore.importer.bucket_pass import BucketPass
 from objstore.importer.context import Context
 from objstore.importer.directory import DirectorySource
 from objstore.importer.iam_export import IamExport, read_export
+from objstore.importer.iam_policies import MINIO_POLICIES
 from objstore.importer.journal import open_journal
 from objstore.importer.minio.source import DriveReader
 from objstore.importer.options import ImportOptions, Location, MinioDrives
@@ -197,7 +198,11 @@ class _Importer:
         drives.begin()
         options = self._options
         if not (options.iam or options.verify or options.no_configuration or self._report.patterns):
-            self._iam = self._iam_import(await drives.identities())
+            export = await drives.identities()
+            if export != IamExport(policies=dict(MINIO_POLICIES)) or self._context.journal.notes(
+                "iam/"
+            ):
+                self._iam = self._iam_import(export)
 
     def _iam_import(self, export: IamExport | None) -> IamImport | None:
         if export is None:

@@ -152,7 +152,7 @@ class Transfer:
             )
             await self._retry(request)
             return claim._replace(is_done=True)
-        has_parts = "-" in version.etag and version.size > 0
+        has_parts = "-" in version.etag and (version.size > 0 or self._reads_drives)
         is_whole = not has_parts and version.size <= (5 * GIB if version.etag else _PART_BYTES)
         try:
             etag, attributes = await (self._put if is_whole else self._put_parts)(version, merge)

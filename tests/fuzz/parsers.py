@@ -58,11 +58,12 @@ from objstore.importer.listing import parse_page
 from objstore.importer.minio import s2, xlmeta
 from objstore.importer.minio.configuration import bucket_documents, server_warnings
 from objstore.importer.minio.drives import parse_format
-from objstore.importer.minio.encryption import ObjectKey, Secrets, unseal
+from objstore.importer.minio.encryption import ObjectKey, unseal
 from objstore.importer.minio.highwayhash import bitrot_hash
 from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.objects import checksum_headers
 from objstore.importer.minio.plain import parse_fs_json
+from objstore.importer.options import Secrets
 from objstore.importer.records import ItemError
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks

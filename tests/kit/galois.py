@@ -15,7 +15,7 @@ from typing import Final
 from objstore.model.errors import check
 from objstore.model.objects import Scheme
 
-__all__ = ["decode_slowly", "encode_slowly", "generator_row"]
+__all__ = ["decode_slowly", "encode_slowly", "generator_row", "interpolate"]
 
 _POLYNOMIAL: Final = 0x11D
 _ORDER: Final = 255
@@ -69,6 +69,17 @@ def decode_slowly(scheme: Scheme, payloads: Mapping[int, bytes]) -> list[bytes]:
                 ]
                 shards[row] = _combine([1, factor], [shards[row], shards[column]])
     return shards
+
+
+def interpolate(data_shards: list[bytes], shard: int) -> bytes:
+    """Return a shard of MinIO's code: the value at `shard` of the polynomial that has data shard i at i."""
+    factors = []
+    for own in range(len(data_shards)):
+        factor = 1
+        for other in set(range(len(data_shards))) - {own}:
+            factor = _multiply(factor, _multiply(shard ^ other, _inverse(own ^ other)))
+        factors.append(factor)
+    return _combine(factors, data_shards)
 
 
 def _multiply(left: int, right: int) -> int:

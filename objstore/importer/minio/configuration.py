@@ -8,7 +8,9 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from objstore.importer.minio.encryption import Secrets, decrypt_config
+from objstore.importer.bucket_settings import LOCK_ENABLED
+from objstore.importer.minio.encryption import decrypt_config
+from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.s3.xml import document, tag
 
@@ -31,7 +33,7 @@ _DOCUMENTS: Final = {
 """The field of `.metadata.bin`, and the file of releases before it."""
 _LOCKED: Final = {
     "versioning": document("VersioningConfiguration", tag("Status", "Enabled")),
-    "object-lock": document("ObjectLockConfiguration", tag("ObjectLockEnabled", "Enabled")),
+    "object-lock": LOCK_ENABLED,
 }
 _SETTINGS_PATH: Final = "config/config.json"
 _DEFAULTS: Final = {

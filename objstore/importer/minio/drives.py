@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -145,18 +146,19 @@ def _place(topology: Topology, formats: dict[Path, _Erasure]) -> None:
 
 
 def _inferred_format(path: Path) -> Format | None:
-    """Any object shows the size of the erasure set, and the drive's position in it."""
-    root = bytes(path) + b"/"
+    """Most objects show the size of the erasure set, and the drive's position in it."""
+    root, places = bytes(path) + b"/", Counter[tuple[int, int]]()
     if any(os.path.lexists(parent / SYSTEM) for parent in path.parents):
         return None
     for name, _ in islice(walk([root], b""), _SAMPLED_FILES):
-        top, _, rest = name.partition(b"/")
+        top, rest = name.partition(b"/")[::2]
         if os.path.lexists(root + top + b"/" + SYSTEM.encode()) or rest == b"xl.meta":
             return None  # It is the parent of a drive, or a bucket.
         if rest.endswith(b"/xl.meta"):
             with suppress(OSError, ItemError, ValueError, IndexError), File(root + name) as file:
                 entry = xlmeta.parse(file).entries[-1]
-                ids = tuple(map(str, range(len(entry.distribution))))
-                own = ids[entry.distribution.index(entry.index)]
-                return Format("xl", f"{len(ids)} drives", _Erasure(own, (ids,)))
-    return None
+                places[len(entry.distribution), entry.distribution.index(entry.index)] += 1
+    if not places:
+        return None
+    size, position = places.most_common(1)[0][0]
+    return Format("xl", f"{size} drives", _Erasure(str(position), (tuple(map(str, range(size))),)))

@@ -19,10 +19,11 @@ from objstore.api.minio import encryption as bodies
 from objstore.iam.errors import ValidationError
 from objstore.importer.listing import CUSTOMER_KEY
 from objstore.importer.minio.frames import frames
+from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.lazy_imports import aead, crypto_errors, load
 
-__all__ = ["ObjectKey", "Secrets", "decrypt_config", "plain_size", "unseal"]
+__all__ = ["ObjectKey", "decrypt_config", "plain_size", "unseal"]
 
 _SSE: Final = "x-minio-internal-server-side-encryption-"
 _MULTIPART: Final = "x-minio-internal-encrypted-multipart"
@@ -37,15 +38,6 @@ _ESCAPES.update({r"\b": r"\u0008", r"\f": r"\u000c"})
 _INVALID: Final = (KeyError, ValueError, RecursionError, msgspec.DecodeError)
 _DAMAGED: Final = "its encrypted data is damaged"
 _DAMAGED_KEY: Final = "its encryption metadata is damaged"
-
-
-@dataclass(frozen=True, slots=True)
-class Secrets:
-    """The values of MINIO_ROOT_USER, MINIO_ROOT_PASSWORD and MINIO_KMS_SECRET_KEY."""
-
-    root_user: str = ""
-    root_password: str = field(default="", repr=False)
-    kms_key: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +103,7 @@ def unseal(
 ) -> ObjectKey | None:
     """Return the key of a version, or None if it is not encrypted. `system` has lower-case names. Raises `ItemError`."""
     fields = {name.removeprefix(_SSE): one for name, one in system.items() if name.startswith(_SSE)}
-    if not fields and _MULTIPART not in system:
+    if fields.keys() <= {"context"}:  # An unencrypted copy keeps the context of its original.
         return None
     if "sealed-key" in fields:
         raise ItemError(CUSTOMER_KEY)

@@ -10,6 +10,8 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -72,6 +74,7 @@ class ErasureSet:
 
     def keys(self, bucket: str, prefix: bytes) -> Iterator[bytes | Finding]:
         roots = [drive.root + bucket.encode() + b"/" for drive in self.drives]
+        last_orphan = b""
         for path, found in walk(roots, prefix, max(self._spare, 0)):
             folder, _, name = path.rpartition(b"/")
             if isinstance(found, OSError):
@@ -81,11 +84,9 @@ class ErasureSet:
             elif folder and name == b"xl.json":
                 yield Finding(folder, xlmeta.LEGACY)
             elif part := _PART_FILE.fullmatch(path):
-                if not any(os.path.lexists(root + part[1] + b"/xl.meta") for root in roots):
-                    reason = (
-                        "skipped: no drive has an xl.meta for this file, so MinIO did not serve it"
-                    )
-                    yield Finding(path, reason, is_failure=False)
+                is_orphan = not any(os.path.lexists(one + part[1] + b"/xl.meta") for one in roots)
+                if is_orphan and part[1] != last_orphan:
+                    yield (last_orphan := part[1])
             elif found is Found.LINK:
                 yield Finding(path, "it is a symbolic link; put its target in its place")
             elif found is Found.FILE and name != b"xl.meta.bkp":
@@ -99,6 +100,9 @@ class ErasureSet:
             yield Finding(key, cause)
         elif cause and not copies:
             yield Finding(key, f"skipped: most drives do not have it, and {cause}", "", False)
+        elif not copies and any(_has_only_data(drive.root + folder) for drive in self.drives):
+            reason = "skipped: it has data files but no xl.meta, so MinIO did not serve it"
+            yield Finding(key, reason, is_failure=False)
         else:
             for found in copies.values():
                 yield from self._decide(key, folder, found, readable)
@@ -135,9 +139,7 @@ class ErasureSet:
         share = f"only {len(chosen)} of {self.size} drives have this version"
         holders = [copy.drive for copy in copies]
         lacking = (drive for drive in readable if drive not in holders)
-        is_denied = (
-            sum(_denies(drive, folder, chosen[0].entry) for drive in lacking) >= self._quorum
-        )
+        is_denied = sum(_denies(drive, folder) for drive in lacking) >= self._quorum
         if len(chosen) < self._quorum:
             leftover = f"skipped: {share}, so it was deleted or never acknowledged"
             reason = leftover if is_denied else f"{share}; {_RESTORE}"
@@ -174,22 +176,17 @@ class _Shards:
         entry = self._copies[0].entry
         scheme, data_dir = Scheme(entry.k, entry.m), str(UUID(bytes=entry.data_dir)).encode()
         path = b"%b%b/part.%d" % (self._folder, data_dir, part.number)
-        # A drive whose xl.meta is damaged can still have the shard that belongs to its position.
-        numbers = dict(enumerate(entry.distribution))
-        shards = {numbers.get(one.position, 0) - 1: Shard(one, path) for one in self._drives}
-        # If two drives claim one shard, the drive on which it belongs wins.
-        for drive, own, inline in sorted(
-            self._copies, key=lambda copy: copy.entry.index == numbers.get(copy.drive.position)
-        ):
+        # A drive whose xl.meta is damaged can still have its part file.
+        shards = {drive.position: Shard(drive, path) for drive in self._drives}
+        for drive, own, inline in self._copies:
             offset = inline.get(self._name) or inline.get(data_dir)
             # Old releases set no flag, and an overwrite can leave the previous inline shard behind.
             is_flagged = f"{INTERNAL}inline-data" in (own.system or ())
             if offset and (is_flagged or not os.path.lexists(drive.root + path)):
-                shards[own.index - 1] = Shard(drive, self._folder + b"xl.meta", offset)
-            else:
-                shards[own.index - 1] = Shard(drive, path)
-        valid = {index: shard for index, shard in shards.items() if 0 <= index < scheme.width}
-        reader = PartReader(scheme, valid)
+                shards[drive.position] = Shard(drive, self._folder + b"xl.meta", offset)
+        numbers = enumerate(entry.distribution)
+        indexed = {n - 1: shards[at] for at, n in numbers if at in shards and 0 < n <= scheme.width}
+        reader = PartReader(scheme, indexed)
         return reader.read(part.stored_size, entry.block_bytes, checks_hashes=checks_hashes)
 
 
@@ -203,12 +200,18 @@ def _ranked(
     return sorted(groups.values(), key=lambda group: (-len(group), -group[0].entry.mtime_ns))
 
 
-def _denies(drive: Drive, folder: bytes, entry: xlmeta.Entry[str]) -> bool:
+def _denies(drive: Drive, folder: bytes) -> bool:
     """Return whether a drive lacks a version in the way that a deletion leaves, and not because it has lost files."""
-    path, bucket = drive.root + folder, drive.root + folder.partition(b"/")[0]
-    has_data = os.path.lexists(path + str(UUID(bytes=entry.data_dir)).encode())
-    has_lost_metadata = has_data and not os.path.lexists(path + b"xl.meta")
-    return os.path.lexists(bucket) and not (drive.is_healing or has_lost_metadata)
+    has_bucket = os.path.lexists(drive.root + folder.partition(b"/")[0])
+    return has_bucket and not (drive.is_healing or _has_only_data(drive.root + folder))
+
+
+def _has_only_data(folder: bytes) -> bool:
+    if not os.access(folder, os.F_OK) or os.path.lexists(folder + b"xl.meta"):
+        return False
+    with suppress(OSError):
+        return any(path.is_file() for path in Path(os.fsdecode(folder)).glob("*-*/part.*"))
+    return False
 
 
 def _is_deleted(entry: xlmeta.Entry[str]) -> bool:
@@ -223,4 +226,4 @@ def _record(version_id: str, entry: xlmeta.Entry[str], data: _Shards | None) -> 
     system.update({name.lower(): value or b"" for name, value in (entry.system or {}).items()})
     sizes = entry.stored_sizes
     parts = list(map(Part, entry.part_numbers, sizes, entry.actual_sizes or sizes))
-    return Record(version_id, entry.mtime_ns, user, system, parts, data)
+    return Record(version_id, entry.mtime_ns, user, system, parts or [Part(0, 0, 0)], data)

@@ -12,7 +12,8 @@ import msgspec
 from objstore.importer.iam_export import Group, IamExport, PolicyMapping, ServiceAccount, User
 from objstore.importer.iam_policies import MINIO_POLICIES
 from objstore.importer.minio.configuration import SystemFiles, decode_json, server_settings
-from objstore.importer.minio.encryption import Secrets, decrypt_config
+from objstore.importer.minio.encryption import decrypt_config
+from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.model.distinguished_names import is_dn
 

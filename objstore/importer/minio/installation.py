@@ -9,13 +9,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 from objstore.importer.minio.drives import Topology, identify
-from objstore.importer.minio.encryption import Secrets
 from objstore.importer.minio.erasure import ErasureSet
 from objstore.importer.minio.files import SYSTEM
 from objstore.importer.minio.layout import Finding, Layout, Record
 from objstore.importer.minio.objects import StoredObject
 from objstore.importer.minio.plain import PlainFiles
-from objstore.importer.options import MinioDrives
+from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.records import ItemError
 from objstore.importer.report import display_text
 from objstore.model.limits import MIB

@@ -24,7 +24,7 @@ _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{1,61}[A-Za-z0-9]")
 
 
 class Part(NamedTuple):
-    """A part of an object. `actual_size`, the size that the client sent, is reliable only for compressed objects."""
+    """A part, or with the number 0 an object without a list of parts. `actual_size` is reliable only under compression."""
 
     number: int
     stored_size: int

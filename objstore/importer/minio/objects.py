@@ -10,20 +10,21 @@ import hashlib
 import re
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Final
 from urllib.parse import parse_qsl
 
 from objstore.importer.listing import etag_of, lock_of, tags_of
 from objstore.importer.minio import s2
-from objstore.importer.minio.encryption import ObjectKey, Secrets, plain_size, unseal
+from objstore.importer.minio.encryption import ObjectKey, plain_size, unseal
 from objstore.importer.minio.layout import INTERNAL, Record
 from objstore.importer.minio.xlmeta import START_MINIO
+from objstore.importer.options import Secrets
 from objstore.importer.records import DAMAGED, VERIFIED, DamageError, ItemError, Version
 from objstore.model.limits import GIB, PART_BYTES_MIN
 
 __all__ = ["StoredObject", "checksum_headers"]
 
+_SSE: Final = "x-amz-server-side-encryption"
 _CODECS: Final = (b"", b"klauspost/compress/s2", b"golang/snappy/LZ77")
 _CHECKSUMS: Final = {2: ("sha256", 32), 4: ("sha1", 20), 8: ("crc32", 4), 16: ("crc32c", 4), 256: ("crc64nvme", 8)}  # fmt: skip
 _TRAILING, _MULTIPART, _HAS_PARTS, _FULL_OBJECT = 1, 64, 128, 512
@@ -56,7 +57,7 @@ class StoredObject:
     def keeps_parts(self) -> bool:
         """Whether its parts have sizes that S3 permits."""
         sizes = self.part_sizes
-        return max(sizes, default=0) <= 5 * GIB and all(one >= PART_BYTES_MIN for one in sizes[:-1])
+        return max(sizes) <= 5 * GIB and all(one >= PART_BYTES_MIN for one in sizes[:-1])
 
     def choose_proof(self, *, doubts_etag: bool) -> None:
         """Decide whether the ETag is a digest. If it might be random, this reads the body once."""
@@ -74,21 +75,18 @@ class StoredObject:
             except DamageError:
                 self._has_digest = False
 
-    def headers(self) -> dict[str, str]:
+    def headers(self, *, has_lock: bool) -> dict[str, str]:
         """Without `VERIFIED` among them, the caller of `read_part` must check the ETag."""
-        headers = dict(self._record.user)
+        omitted = (_SSE,) if has_lock else (_SSE, "x-amz-object-lock-")
+        user = self._record.user
+        headers = {name: user[name] for name in user if not name.startswith(omitted)}
         if mode := headers.get("x-amz-object-lock-mode"):
             headers["x-amz-object-lock-mode"] = mode.upper()
-        headers.pop("x-amz-server-side-encryption", None)
         if self._key:
-            headers["x-amz-server-side-encryption"] = "AES256"
+            headers[_SSE] = "AES256"
         if stored := self._record.system.get(f"{INTERNAL}crc"):
-            # A copy has the checksum field of its original, which may be encrypted under another key.
-            with suppress(ItemError):
-                headers |= checksum_headers(self._key.checksum(stored) if self._key else stored)
-        if self._has_digest and not self.version.size:
-            self.verify()  # An empty object is never uploaded in parts, whatever its ETag.
-        if not (self._has_digest and self.keeps_parts and self.version.size):
+            headers |= checksum_headers(self._key.checksum(stored) if self._key else stored)
+        if not (self._has_digest and self.keeps_parts):
             headers[VERIFIED] = "true"
         return headers
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
@@ -9,6 +10,7 @@ from functools import partial
 from itertools import chain
 from typing import Final, TypeVar
 
+from objstore.importer.bucket_settings import LOCK_ENABLED
 from objstore.importer.iam_export import IamExport
 from objstore.importer.minio.activity import activity_stamp, require_stopped
 from objstore.importer.minio.configuration import bucket_documents, server_warnings
@@ -28,6 +30,8 @@ __all__ = ["DriveBucket", "DriveReader"]
 
 _T = TypeVar("_T")
 _THREADS: Final = 16
+_SMALL_BYTES: Final = 128 * 1024
+_WAIT_MAX_S: Final = 0.001
 _PAGE_SIZE: Final = 1000
 _CURRENT: Final = ContextVar[tuple["DriveBucket", bytes, KeyState] | None]("key", default=None)
 """The key on which a task works. Its metadata is parsed once, however many versions and parts it has."""
@@ -45,6 +49,8 @@ class DriveReader:
         self.report, self.doubts_etags = report, doubts_etags
         self._clock, self._checked_s = clock, clock.monotonic_s()
         self._threads = Threads(_THREADS, "drives")
+        self._wait_s = self._sampled_s = 0.0
+        """The moving average of the waits of small reads, and the time of its last sample."""
 
     def begin(self) -> None:
         for gap in self.installation.gaps:
@@ -76,10 +82,24 @@ class DriveReader:
             self.report.warn("", b"", warning)
         self._require_unchanged()
 
-    async def run(self, work: Callable[[], _T]) -> _T:
-        """Run a blocking read in a thread."""
-        if self._clock.monotonic_s() > self._checked_s + 1:
+    async def run(self, work: Callable[[], _T], *, is_small: bool = False) -> _T:
+        """Run a blocking read in a thread.
+
+        For a small read, the thread costs more than the read, because each system call hands over the GIL. So small reads run
+        on the event loop, unless the drives make them wait.
+        """
+        started_s = self._clock.monotonic_s()
+        if started_s > self._checked_s + 1:
             self._require_unchanged()
+        if is_small and (
+            self._wait_s < _WAIT_MAX_S or started_s > self._sampled_s + 20 * self._wait_s
+        ):
+            cpu_s, result = time.thread_time(), work()
+            self._sampled_s = self._clock.monotonic_s()
+            waited_s = self._sampled_s - started_s - (time.thread_time() - cpu_s)
+            self._wait_s += (waited_s - self._wait_s) / 32
+            await asyncio.sleep(0)
+            return result
         call = ThreadCall(work)
         self._threads.submit(call)
         return await call.future
@@ -112,13 +132,24 @@ class DriveBucket:
         report, states = self._reader.report, self._installation.listing(self.name)
         while page := await self._run(partial(_page, states)):
             for one in page:
-                if isinstance(one, Version):
-                    if one.lock and not (self.has_configuration or self.is_locked):
-                        self.is_locked, self._documents["object-lock"] = True, b"<Enabled/>"
-                elif one.key[-1:] in b"/" or report.includes(self.name, one.key):
+                # A directory can hold included keys, whatever its own name.
+                if isinstance(one, Finding) and (
+                    one.key[-1:] in b"/" or report.includes(self.name, one.key)
+                ):
                     tell = report.fail if one.is_failure else report.warn
                     tell(self.name, one.key, one.reason, one.version_id)
-            yield [one for one in page if isinstance(one, Version)]
+            yield [self._with_valid_lock(one) for one in page if isinstance(one, Version)]
+
+    def _with_valid_lock(self, version: Version) -> Version:
+        """A copy keeps the lock headers of its original, even in a bucket without object lock."""
+        if not version.lock or self.is_locked:
+            return version
+        if not self.has_configuration:
+            self.is_locked, self._documents["object-lock"] = True, LOCK_ENABLED
+            return version
+        reason = "it has no object lock, so the lock headers that some objects have are left out"
+        self._reader.report.warn_once(self.name, reason)
+        return version._replace(lock="")
 
     @asynccontextmanager
     async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
@@ -133,14 +164,18 @@ class DriveBucket:
                 )
             else:
                 chunks, size = stored.read_range(piece.start, piece.size), piece.size
-            return Content(stored.headers(), size, self._stream(_take(chunks), chunks))
+            return Content(
+                stored.headers(has_lock=self.is_locked), size, self._stream(_take(chunks), chunks)
+            )
 
         yield await self._with_object(version, start)
 
     async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
-        return await self._with_object(
-            version, lambda one: (one.headers(), len(one.part_sizes) if one.keeps_parts else 0)
-        )
+        def describe(stored: StoredObject) -> tuple[Mapping[str, str], int]:
+            count = len(stored.part_sizes) if stored.keeps_parts else 0
+            return stored.headers(has_lock=self.is_locked), count
+
+        return await self._with_object(version, describe)
 
     async def require_readable(self, version: Version) -> None:
         await self._with_object(version, StoredObject.verify)
@@ -170,7 +205,7 @@ class DriveBucket:
             stored.choose_proof(doubts_etag=self._reader.doubts_etags)
             return state, use(stored)
 
-        state, result = await self._run(work)
+        state, result = await self._run(work, is_small=version.size <= _SMALL_BYTES)
         _CURRENT.set((self, version.key, state))
         return result
 

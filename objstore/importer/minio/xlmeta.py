@@ -54,7 +54,7 @@ class Entry(msgspec.Struct, Generic[_Text], rename=_NAMES, gc=False):
     m: _Count = 0
     block_bytes: Annotated[int, msgspec.Meta(ge=1024, le=16 * MIB)] = MIB
     index: _Count = 0
-    """The number of this drive's shard, from 1."""
+    """The number of this drive's shard, from 1. It can be wrong after an object was copied onto itself."""
     distribution: Annotated[tuple[_Count, ...], msgspec.Meta(max_length=16)] = ()
     """The shard number of each drive of the set."""
     part_numbers: _Numbers = ()

@@ -12,13 +12,13 @@ import pytest
 from objstore.api.minio.encryption import derive_key, encrypt
 from objstore.importer.minio.encryption import (
     ObjectKey,
-    Secrets,
     decrypt_config,
     plain_size,
     unseal,
 )
 from objstore.importer.minio.highwayhash import bitrot_hash
 from objstore.importer.minio.s2 import decompress
+from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.lazy_imports import aead, awscrt_checksums
 

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from objstore.importer.minio.configuration import bucket_documents, server_warnings
-from objstore.importer.minio.encryption import Secrets
 from objstore.importer.minio.identities import read_identities
+from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.testing import S3Server
 from tests.unit.importer.test_iam import policy
