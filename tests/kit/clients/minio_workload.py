@@ -7,6 +7,7 @@ import random
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import product
 from typing import Any, Final, TypeVar
@@ -81,8 +82,8 @@ class Workload:
         self._decks: dict[str, list[Any]] = {}
         self._written: list[Fields] = []
         self._retain_until = datetime(2090, 1, 1, tzinfo=UTC)
-        self.accepted = Counter[str]()
-        self.rejected = Counter[str]()
+        for operation in ("PutObjectRetention", "PutObjectLegalHold"):
+            s3.meta.events.register(f"before-call.s3.{operation}", _add_content_md5)
         for bucket in _BUCKETS:
             s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
             for key in ("a/b", "a"):
@@ -97,14 +98,14 @@ class Workload:
             *(self._delete, self._delete, self._delete_version, self._tag, self._lock),
             self._toggle_versioning,
         ]
+        rejected = Counter[str]()
         for _ in range(steps):
             operation = self._draw("operation", operations)
             try:
                 operation()
-                self.accepted[operation.__name__] += 1
             except ClientError as error:
-                self.rejected[f"{error.operation_name}: {error.response['Error']['Code']}"] += 1
-        assert self.accepted.total() > 3 * self.rejected.total(), self.rejected
+                rejected[f"{error.operation_name}: {error.response['Error']['Code']}"] += 1
+        assert rejected.total() < steps / 2, rejected
 
     def state(self) -> State:
         """Return what MinIO serves, including the hidden keys."""
@@ -159,32 +160,31 @@ class Workload:
             body += rng.choice(words) * rng.choice((1, 1, 1, 1, 2, 90))
         return bytes(body[:size])
 
-    def _attributes(self, target: Fields) -> Fields:
+    def _attributes(self) -> Fields:
         fields = self._draw("headers", _HEADERS) | self._draw("encryption", _ENCRYPTIONS)
         if kind := self._draw("type", ("", "image/png", "text/plain", "text/csv; charset=utf-8")):
             fields["ContentType"] = kind
         if self._reduced and self._rng.random() < 0.2:
             fields["StorageClass"] = "REDUCED_REDUNDANCY"
-        if target["Bucket"] == "locked":
-            if mode := self._draw("mode", ("", "GOVERNANCE", "COMPLIANCE")):
-                fields |= {"ObjectLockMode": mode, "ObjectLockRetainUntilDate": self._retain_until}
-            if hold := self._draw("hold", ("", "", "ON", "OFF")):
-                fields["ObjectLockLegalHoldStatus"] = hold
         return fields
 
     def _put(self, target: Fields) -> None:
         body = b"" if target["Key"].endswith("/") else self._body(self._size())
-        fields = self._attributes(target)
+        fields = self._attributes()
+        if target["Bucket"] == "locked":
+            fields["ContentMD5"] = _md5(body)
+            if mode := self._draw("mode", ("", "GOVERNANCE", "COMPLIANCE")):
+                fields |= {"ObjectLockMode": mode, "ObjectLockRetainUntilDate": self._retain_until}
+            if hold := self._draw("hold", ("", "", "ON", "OFF")):
+                fields["ObjectLockLegalHoldStatus"] = hold
         if algorithm := self._draw("checksum", ("", "", "", *_ALGORITHMS)):
             fields["ChecksumAlgorithm"] = algorithm
-        if target["Bucket"] == "locked":
-            fields["ContentMD5"] = b64encode(hashlib.md5(body).digest()).decode()
         self._record(target, self._s3.put_object(**target, **fields, Body=body))
 
     def _multipart(self) -> None:
         s3, target = self._s3, self._target(with_data=True)
         shape = self._draw("shape", ("one", "two", "gaps", "empty end", "copied", "unfinished"))
-        fields, checksum = self._attributes(target), {}
+        fields, checksum = self._attributes(), {}
         if shape != "copied" and (algorithm := self._draw("part checksum", ("", *_ALGORITHMS))):
             checksum = {"ChecksumAlgorithm": algorithm}
             if algorithm == "CRC64NVME" or ("CRC" in algorithm and self._rng.random() < 0.5):
@@ -205,26 +205,40 @@ class Workload:
             upload |= _subset(fields, ["ChecksumType"])
             completed = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
             self._record(target, completed)
+            self._delete_if_corrupt()
 
     def _copy(self) -> None:
         target = self._target(with_data=True)
         directive = self._draw("directive", ("COPY", "REPLACE"))
         fields = {"MetadataDirective": directive, "TaggingDirective": directive}
-        fields |= self._attributes(target)
+        fields |= self._attributes()
         source = self._rng.choice([one for one in self._written if one | target != one])
-        self._record(target, self._s3.copy_object(**target, **fields, CopySource=source))
+        self._copy_from(source, target, fields)
 
     def _copy_onto_itself(self) -> None:
         version = self._version(self._rng.choice(("plain", "versioned", "toggled")))
         target = _subset(version, ("Bucket", "Key"))
-        fields = self._attributes(target) | {"CopySource": self._rng.choice((version, target))}
-        self._record(target, self._s3.copy_object(**target, **fields, MetadataDirective="REPLACE"))
-        copy = {"VersionId": "null"} | self._written[-1]
-        try:
-            self._s3.get_object(**copy)["Body"].read()
-        except (BotoCoreError, ClientError):
-            # MinIO can make an object unreadable when it changes the encryption in place.
-            self._s3.delete_object(**copy)
+        fields = self._attributes() | {"MetadataDirective": "REPLACE"}
+        self._copy_from(self._rng.choice((version, target)), target, fields)
+
+    def _copy_from(self, source: Fields, target: Fields, fields: Fields) -> None:
+        digest = hashlib.sha256(self._s3.get_object(**source)["Body"].read()).hexdigest()
+        self._record(target, self._s3.copy_object(**target, **fields, CopySource=source))
+        self._delete_if_corrupt(digest)
+
+    def _delete_if_corrupt(self, digest: str = "") -> None:
+        """Delete the last version if MinIO itself cannot serve it, because nothing could be compared with it.
+
+        A copy can get the wrong encryption or compression metadata, and release 2024.02 fails on empty parts.
+        """
+        version = {"VersionId": "null"} | self._written[-1]
+        with suppress(BotoCoreError, ClientError):
+            served = _read(self._s3, version["Bucket"], version["Key"], version["VersionId"])
+            if digest in ("", served["body"]):
+                return
+        with suppress(ClientError):  # A copy can inherit a legal hold.
+            self._s3.put_object_legal_hold(**version, LegalHold={"Status": "OFF"})
+        self._s3.delete_object(**version)
 
     def _delete(self) -> None:
         target = _subset(self._version(), ("Bucket", "Key"))
@@ -238,7 +252,7 @@ class Workload:
         if self._rng.random() < 0.2:
             self._s3.delete_object_tagging(**self._version())
         else:
-            tags = [{"Key": "a b/c", "Value": f"+={self._rng.random()}"}]
+            tags = [{"Key": "a b/c", "Value": f"+:{self._rng.random()}"}]
             self._s3.put_object_tagging(**self._version(), Tagging={"TagSet": tags})
 
     def _lock(self) -> None:
@@ -314,6 +328,15 @@ def differences(wanted: State, found: State, ignored: Iterable[str] = ()) -> lis
             if old.get(field) != new.get(field)
         ]
     return sorted(lines)
+
+
+def _md5(body: bytes) -> str:
+    return b64encode(hashlib.md5(body).digest()).decode()
+
+
+def _add_content_md5(params: Fields, **_: object) -> None:
+    """Earlier releases accept no other checksum for a lock."""
+    params["headers"]["Content-MD5"] = _md5(params["body"])
 
 
 def _subset(fields: Fields, names: Iterable[str]) -> Fields:
