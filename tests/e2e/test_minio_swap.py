@@ -104,8 +104,9 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     files = old_files(minio)
     minio.environment["MINIO_DEFAULT_BUCKETS"] = "tmp:public"
     data = [f"--data={drive}" for drive in minio.drives]
-    with swapped(minio, until="minio_import_started"):
-        wait_until(lambda: status(minio, "/minio/health/ready") == 200, "the import")
+    with swapped(minio, until="minio_import_started") as (server, log):
+        wait_until(lambda: server.poll() or status(minio, "/_/health/ready") == 200, log.read_text)
+        assert server.poll() is None, log.read_text()
         assert state(minio) == wanted
         assert status(minio, "/tmp/k0") == 403
         assert "reader" in run(minio, "user", "list", *data)

@@ -31,6 +31,7 @@ ALLOWED = {
     "a thread that passes each error to a caller": ["metadata/replicas/read_thread", "threads"],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
+    "a thread that ends a child process with its parent": ["cli/swap/process"],
     "the link to a test's process": ["testing/events", "testing/process/owner_link"],
 }
 

@@ -27,9 +27,8 @@ from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
 from objstore.config.volumes import STORE_NAME, volume_of
 from objstore.importer.minio.activity import require_stopped
-from objstore.importer.minio.encryption import Secrets
 from objstore.importer.minio.installation import open_installation
-from objstore.importer.options import MinioDrives
+from objstore.importer.options import MinioDrives, Secrets
 from objstore.model.import_progress import ImportFailure, ImportProgress
 from objstore.model.limits import MIB
 from objstore.model.plural import counted
@@ -123,7 +122,8 @@ async def _run(job: ImportJob, readiness: Readiness) -> Message:
         left = left if progress.is_listed else "an unknown number"
         readiness.step = f"importing from MinIO: {copied} copied, {left} left"
         if message.text:
-            _log.warning("minio_import_finding", finding=message.text)
+            log = _log.warning if message.text.startswith(("failure", "warning")) else _log.info
+            log("minio_import_finding", finding=message.text)
         elif next(ticks) % _LOG_EVERY_TICKS == 0:
             _log.info("minio_import_progress", copied=copied, left=left, failed=progress.failed)
 

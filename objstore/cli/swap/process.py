@@ -18,8 +18,7 @@ import msgspec
 import uvloop
 
 from objstore.clock import SystemClock
-from objstore.importer.minio.encryption import Secrets
-from objstore.importer.options import ImportOptions, Location, MinioDrives
+from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
 from objstore.importer.report import Report
 from objstore.model.import_progress import ImportProgress
 from objstore.model.startup import StartupError

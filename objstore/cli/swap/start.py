@@ -11,7 +11,6 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from objstore.cli.output import suggest
 from objstore.cli.swap.record import (
     ImportRecord,
     inspect_store,
@@ -71,8 +70,9 @@ async def open_imported(
                 _log.warning("minio_wrote_after_import", cause=_OUTDATED)
                 notices.append(f"NOT IMPORTED  {_OUTDATED}")
             elif any(map(has_minio_data, volumes)) and not (record.failed or record.unverified):
-                command = suggest("cleanup-minio", *volumes)
-                notices.append(f"Imported      from MinIO. To remove its files, run: {command}")
+                notices.append(
+                    "Imported      from MinIO; the command cleanup-minio removes its files"
+                )
             is_compared.set()
 
         async with background(compare):
