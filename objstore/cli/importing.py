@@ -17,7 +17,6 @@ from objstore.cli.errors import print_startup_error
 from objstore.cli.options import Parsed, duration, hidden_flag, json_option, option_group
 from objstore.cli.output import echo, format_size, json_result, show_progress
 from objstore.clock import SystemClock
-from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import expand
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
@@ -53,7 +52,8 @@ _with_flags: Final = option_group(
 
 
 @click.command("import", short_help="Copy an S3 server, MinIO's drives or a directory.")
-@click.argument("source", nargs=-1, required=True)
+@click.argument("source")
+@click.argument("more", metavar="[DIR]...", nargs=-1)
 @click.option(
     "--to",
     required=True,
@@ -123,7 +123,8 @@ _with_flags: Final = option_group(
 )
 @json_option
 def import_(
-    source: tuple[str, ...],
+    source: str,
+    more: tuple[str, ...],
     to: str,
     include: tuple[str, ...],
     report: Path | None,
@@ -136,8 +137,8 @@ def import_(
     SOURCE is a directory, or an S3 endpoint such as http://minio:9000, optionally with /BUCKET or /BUCKET/PREFIX. Run the same
     command again to resume, or to copy what has changed.
 
-    SOURCE can also be all drives of a stopped MinIO, in any order. They are only read, and their users and policies are imported
-    too. Set MINIO_ROOT_USER, MINIO_ROOT_PASSWORD and MINIO_KMS_SECRET_KEY as MinIO had them.
+    SOURCE and DIR can also be all drives of a stopped MinIO, in any order. They are only read, and their users and policies are
+    imported too. Set MINIO_ROOT_USER, MINIO_ROOT_PASSWORD and MINIO_KMS_SECRET_KEY as MinIO had them.
 
     The source's keys are read from SOURCE_ACCESS_KEY, SOURCE_SECRET_KEY and SOURCE_SESSION_TOKEN. Without them, AWS credentials
     are used if there are any. The destination's keys are read from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else
@@ -154,7 +155,7 @@ def import_(
       objstore-node import ./files --to http://new:9000/files
     """  # noqa: D301 - what click reads
     try:
-        options = _options(source, to, given)
+        options = _options((source, *more), to, given)
         display = _Display(options)
         results = display.report = Report(report, include, display.show)
         results.shows_all = options.verify
@@ -253,15 +254,7 @@ def _drives(sources: tuple[str, ...], to: Location, given: dict[str, Any]) -> Mi
         return None
     if given["watch"]:
         raise click.UsageError("--watch follows a running MinIO, so it needs MinIO's URL")
-    variables = MinioVariables(os.environ)
-    user = variables.secret("MINIO_ROOT_USER") or variables.secret("MINIO_ACCESS_KEY")
-    password = variables.secret("MINIO_ROOT_PASSWORD") or variables.secret("MINIO_SECRET_KEY")
-    secrets = Secrets(
-        user or os.environ.get("SOURCE_ACCESS_KEY", ""),
-        password or os.environ.get("SOURCE_SECRET_KEY", ""),
-        variables.text("MINIO_KMS_SECRET_KEY"),
-    )
-    return MinioDrives(paths, secrets)
+    return MinioDrives(paths, Secrets.from_environment())
 
 
 def _source_chain(given: dict[str, Any]) -> ProviderChain | None:

@@ -7,6 +7,7 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from objstore.config.minio.variables import MinioVariables
 from objstore.outbound.s3 import S3Endpoint
 
 __all__ = ["ImportOptions", "Location", "MinioDrives", "Secrets"]
@@ -32,6 +33,18 @@ class Secrets:
     root_user: str = ""
     root_password: str = field(default="", repr=False)
     kms_key: str = field(default="", repr=False)
+
+    @classmethod
+    def from_environment(cls) -> Secrets:
+        """Raises `StartupError` if a variable names an unreadable file."""
+        variables = MinioVariables(os.environ)
+        user = variables.secret("MINIO_ROOT_USER") or variables.secret("MINIO_ACCESS_KEY")
+        password = variables.secret("MINIO_ROOT_PASSWORD") or variables.secret("MINIO_SECRET_KEY")
+        return cls(
+            user or os.environ.get("SOURCE_ACCESS_KEY", ""),
+            password or os.environ.get("SOURCE_SECRET_KEY", ""),
+            variables.text("MINIO_KMS_SECRET_KEY"),
+        )
 
 
 @dataclass(frozen=True, slots=True)

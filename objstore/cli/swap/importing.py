@@ -6,7 +6,6 @@ The store is opened on a private loopback port for the importer, and closed agai
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -22,7 +21,6 @@ from objstore.cli.swap.space import needed_bytes, require_space
 from objstore.cli.swap.survey import fingerprints, stamp, total
 from objstore.clock import SystemClock
 from objstore.config.addresses import Address
-from objstore.config.minio.variables import MinioVariables
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
 from objstore.config.volumes import STORE_NAME, volume_of
@@ -56,7 +54,7 @@ async def import_volumes(
     """Start or resume the import, and record its end. `present` are the store's buckets. Raises `StartupError`."""
     volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
     require_stopped(volumes)
-    before, drives = stamp(volumes), MinioDrives(volumes, _secrets())
+    before, drives = stamp(volumes), MinioDrives(volumes, Secrets.from_environment())
     readiness.step = "checking the free space for the import from MinIO"
     _log.info("minio_import_started", volumes=[*map(str, volumes)], step=readiness.step)
     installation = await asyncio.to_thread(open_installation, drives)
@@ -86,13 +84,6 @@ async def import_volumes(
         record = ImportRecord(now, failed, last.unverified, (*buckets,), (*found,), before)
         await save_record(node.control, record)
     _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)
-
-
-def _secrets() -> Secrets:
-    variables = MinioVariables(os.environ)
-    user = variables.secret("MINIO_ROOT_USER") or variables.secret("MINIO_ACCESS_KEY")
-    password = variables.secret("MINIO_ROOT_PASSWORD") or variables.secret("MINIO_SECRET_KEY")
-    return Secrets(user, password, variables.text("MINIO_KMS_SECRET_KEY"))
 
 
 @asynccontextmanager

@@ -17,11 +17,11 @@ from typing import Final
 
 from objstore.config.minio.variables import parse_env_file
 from objstore.config.minio.volumes import expand
+from objstore.config.volumes import MINIO_NAME
 from objstore.model.startup import StartupError
 
 __all__ = ["activity_stamp", "require_stopped"]
 
-_SYSTEM: Final = ".minio.sys"
 _PROGRAM: Final = re.compile(r"minio|silo", re.IGNORECASE)
 """objstore's stand-in does not match, because its process is a shell or Python."""
 _URL_HOST: Final = re.compile(r"^https?://[^/]*")
@@ -37,7 +37,7 @@ def require_stopped(paths: Sequence[Path]) -> None:
                 cause = f"{drives[identity]} is in use by a running MinIO (process {process.name})"
                 raise StartupError(cause, next_step=_NEXT_STEP)
     if locked := next(filter(_is_locked, drives.values()), None):
-        cause = f"{locked} is in use by a running MinIO, which has locked {_SYSTEM}/format.json"
+        cause = f"{locked} is in use by a running MinIO, which has locked {MINIO_NAME}/format.json"
         raise StartupError(cause, next_step=_NEXT_STEP)
 
 
@@ -47,7 +47,7 @@ def activity_stamp(paths: Sequence[Path]) -> object:
     MinIO replaces `tmp` at each start, stages writes in it, and moves deleted data to `tmp/.trash`.
     """
     folders = ("tmp", "tmp/.trash", "buckets")
-    return tuple(_modified_ns(path / _SYSTEM / name) for path in paths for name in folders)
+    return tuple(_modified_ns(path / MINIO_NAME / name) for path in paths for name in folders)
 
 
 def _modified_ns(folder: Path) -> int | None:
@@ -61,7 +61,7 @@ def _modified_ns(folder: Path) -> int | None:
 def _identity(drive: Path) -> tuple[int, int] | None:
     """Return what a drive has in common with its bind mounts, but not with its copies."""
     with suppress(OSError):
-        status = (drive / _SYSTEM).stat()
+        status = (drive / MINIO_NAME).stat()
         return status.st_dev, status.st_ino
     return None
 
@@ -69,7 +69,7 @@ def _identity(drive: Path) -> tuple[int, int] | None:
 def _is_locked(drive: Path) -> bool:
     """A server of the plain-file layout holds a shared lock."""
     try:
-        with (drive / _SYSTEM / "format.json").open("rb") as file:
+        with (drive / MINIO_NAME / "format.json").open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         return isinstance(error, BlockingIOError)

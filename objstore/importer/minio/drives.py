@@ -13,8 +13,9 @@ from typing import Annotated, Final
 
 import msgspec
 
+from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio import xlmeta
-from objstore.importer.minio.files import SYSTEM, File, read_small, walk
+from objstore.importer.minio.files import File, read_small, walk
 from objstore.importer.records import ItemError
 from objstore.model.startup import StartupError
 
@@ -53,7 +54,7 @@ class Drive:
     def __post_init__(self) -> None:
         self.root = bytes(self.path) + b"/"
         with suppress(OSError):
-            tracker = read_small(bytes(self.path / SYSTEM / "buckets/.healing.bin"))
+            tracker = read_small(bytes(self.path / MINIO_NAME / "buckets/.healing.bin"))
             self.is_healing = tracker is not None and b"Finished\xc3" not in tracker
 
 
@@ -84,7 +85,7 @@ def parse_format(data: bytes) -> Format:
 
 
 def is_drive(path: Path) -> bool:
-    return os.path.lexists(path / SYSTEM) or _inferred_format(path) is not None
+    return os.path.lexists(path / MINIO_NAME) or _inferred_format(path) is not None
 
 
 def identify(paths: Sequence[Path]) -> Topology:
@@ -114,7 +115,7 @@ def identify(paths: Sequence[Path]) -> Topology:
 
 def _read_format(path: Path) -> Format:
     try:
-        data = read_small(bytes(path / SYSTEM / "format.json"))
+        data = read_small(bytes(path / MINIO_NAME / "format.json"))
     except PermissionError as error:
         raise StartupError(
             f"{path} cannot be read: {error.strerror}", next_step="run as MinIO's user or as root"
@@ -122,7 +123,9 @@ def _read_format(path: Path) -> Format:
     except OSError as error:
         raise ItemError(f"it cannot be read ({error.strerror})") from error
     if data is None:
-        raise ItemError(f"it has no {SYSTEM}/format.json" if path.is_dir() else "it does not exist")
+        raise ItemError(
+            f"it has no {MINIO_NAME}/format.json" if path.is_dir() else "it does not exist"
+        )
     return parse_format(data)
 
 
@@ -148,11 +151,11 @@ def _place(topology: Topology, formats: dict[Path, _Erasure]) -> None:
 def _inferred_format(path: Path) -> Format | None:
     """Most objects show the size of the erasure set, and the drive's position in it."""
     root, places = bytes(path) + b"/", Counter[tuple[int, int]]()
-    if any(os.path.lexists(parent / SYSTEM) for parent in path.parents):
+    if any(os.path.lexists(parent / MINIO_NAME) for parent in path.parents):
         return None
     for name, _ in islice(walk([root], b""), _SAMPLED_FILES):
         top, rest = name.partition(b"/")[::2]
-        if os.path.lexists(root + top + b"/" + SYSTEM.encode()) or rest == b"xl.meta":
+        if os.path.lexists(root + top + b"/" + MINIO_NAME.encode()) or rest == b"xl.meta":
             return None  # It is the parent of a drive, or a bucket.
         if rest.endswith(b"/xl.meta"):
             with suppress(OSError, ItemError, ValueError, IndexError), File(root + name) as file:

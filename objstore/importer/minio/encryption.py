@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from objstore.api.minio import encryption as bodies
+from objstore.config.volumes import MINIO_NAME
 from objstore.iam.errors import ValidationError
 from objstore.importer.listing import CUSTOMER_KEY
 from objstore.importer.minio.frames import frames
@@ -27,7 +28,6 @@ __all__ = ["ObjectKey", "decrypt_config", "plain_size", "unseal"]
 
 _SSE: Final = "x-minio-internal-server-side-encryption-"
 _MULTIPART: Final = "x-minio-internal-encrypted-multipart"
-_SYSTEM: Final = ".minio.sys"
 _PAYLOAD_BYTES: Final = 64 * 1024
 _OVERHEAD_BYTES: Final = 32
 """The header and the tag of a DARE package."""
@@ -134,7 +134,7 @@ def decrypt_config(secrets: Secrets, path: str, data: bytes) -> bytes:
             return _decrypt_as_root(secrets, bodies.salt_of(data), data)
         end = 5 + int.from_bytes(data[1:5], "little")
         header = msgspec.json.decode(data[5:end], type=_FileHeader)
-        contexts = {_SYSTEM: f"{_SYSTEM}/{path}"}, {_SYSTEM: path}
+        contexts = {MINIO_NAME: f"{MINIO_NAME}/{path}"}, {MINIO_NAME: path}
         key = bodies.BodyKey(bytes(32), _data_key(secrets, header.keyid, header.kmskey, *contexts))
         cipher = b"\0" if header.algorithm.startswith("AES") else b"\1"
         return bodies.decrypt(key, key.salt + cipher + header.nonce + data[end:])

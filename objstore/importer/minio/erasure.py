@@ -100,12 +100,12 @@ class ErasureSet:
             yield Finding(key, cause)
         elif cause and not copies:
             yield Finding(key, f"skipped: most drives do not have it, and {cause}", "", False)
-        elif not copies and any(_has_only_data(drive.root + folder) for drive in self.drives):
-            reason = "skipped: it has data files but no xl.meta, so MinIO did not serve it"
-            yield Finding(key, reason, is_failure=False)
-        else:
+        elif copies:
             for found in copies.values():
                 yield from self._decide(key, folder, found, readable)
+        elif count := sum(_has_only_data(drive.root + folder) for drive in self.drives):
+            reason = "it has data files but no xl.meta; restore it from a backup, or move its directory away if it was deleted"
+            yield Finding(key, reason, is_failure=count >= self._quorum)
 
     def _read(self, folder: bytes) -> tuple[dict[bytes, list[_Copy]], list[Drive], str]:
         """Return the copies by version ID, the drives whose file is intact or absent, and the error of another drive."""

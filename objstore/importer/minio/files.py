@@ -10,9 +10,8 @@ from typing import Final, Self
 
 from objstore.model.limits import MIB
 
-__all__ = ["ABSENT", "SYSTEM", "File", "Found", "read_small", "walk"]
+__all__ = ["ABSENT", "File", "Found", "read_small", "walk"]
 
-SYSTEM: Final = ".minio.sys"
 ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 _HEAD_BYTES: Final = 4096
 

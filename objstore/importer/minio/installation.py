@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio.drives import Topology, identify
 from objstore.importer.minio.erasure import ErasureSet
-from objstore.importer.minio.files import SYSTEM
 from objstore.importer.minio.layout import Finding, Layout, Record
 from objstore.importer.minio.objects import StoredObject
 from objstore.importer.minio.plain import PlainFiles
@@ -115,7 +115,7 @@ class Installation:
                 yield from (one.version.size for one in state.versions.values())
 
     def read(self, path: str) -> bytes | None:
-        state = self.find(SYSTEM, path.encode(errors="surrogateescape"))
+        state = self.find(MINIO_NAME, path.encode(errors="surrogateescape"))
         state.require_complete()
         stored = next(iter(state.versions.values()), None)
         if stored is None or stored.version.is_marker:
@@ -129,11 +129,11 @@ class Installation:
     def paths(self, prefix: str) -> Iterator[str]:
         self.require_all_drives()
         for layout in self._layouts:
-            for key in layout.keys(SYSTEM, prefix.encode()):
+            for key in layout.keys(MINIO_NAME, prefix.encode()):
                 if isinstance(key, bytes):
                     yield key.decode(errors="surrogateescape")
                 elif key.is_failure:
-                    raise ItemError(f"{SYSTEM}/{display_text(key.key)}: {key.reason}")
+                    raise ItemError(f"{MINIO_NAME}/{display_text(key.key)}: {key.reason}")
 
     def require_all_drives(self) -> None:
         if self.gaps:
@@ -159,7 +159,7 @@ class Installation:
         """`format.json` describes only the drive's own pool."""
         if topology.is_inferred:
             self.gaps.append(
-                f"no drive has a readable {SYSTEM}/format.json, so only the objects of one erasure set can be recovered"
+                f"no drive has a readable {MINIO_NAME}/format.json, so only the objects of one erasure set can be recovered"
             )
         try:
             data = self.read("pool.bin") if topology.sets and not self.gaps else None

@@ -10,8 +10,9 @@ from typing import Annotated
 
 import msgspec
 
+from objstore.config.volumes import MINIO_NAME
 from objstore.importer.directory import content_type
-from objstore.importer.minio.files import ABSENT, SYSTEM, File, Found, read_small, walk
+from objstore.importer.minio.files import ABSENT, File, Found, read_small, walk
 from objstore.importer.minio.layout import Finding, Part, Record, bucket_directories, split_metadata
 from objstore.importer.records import NULL, DamageError, ItemError
 from objstore.model.limits import MIB
@@ -55,7 +56,7 @@ class PlainFiles:
         for path, found in walk([bytes(self._path / bucket) + b"/"], prefix):
             if isinstance(found, OSError):
                 yield Finding(path, f"the directory cannot be read ({found.strerror})")
-            elif found is not Found.EMPTY_DIRECTORY or (path and bucket != SYSTEM):
+            elif found is not Found.EMPTY_DIRECTORY or (path and bucket != MINIO_NAME):
                 yield path
 
     def versions(self, bucket: str, key: bytes) -> Iterator[Record | Finding]:
@@ -73,7 +74,7 @@ class PlainFiles:
         if not (is_folder or stat.S_ISREG(status.st_mode)):
             raise ItemError("it is a link or a special file; put a regular file in its place")
         size = 0 if is_folder else status.st_size
-        metadata = b"%b/%b/fs.json" % (bytes(self._path / SYSTEM / "buckets" / bucket), key)
+        metadata = b"%b/%b/fs.json" % (bytes(self._path / MINIO_NAME / "buckets" / bucket), key)
         data = None if is_folder else read_small(metadata)
         found = FsJson() if data is None else parse_fs_json(data)
         user, system = split_metadata(found.meta or {})

@@ -159,6 +159,8 @@ def test_files_that_are_no_objects_are_named(four):
     (four.drives[1] / "bucket/link").symlink_to(".")
     expected = {"loose.txt": False, "orphan": False, "old": True, "link": True}
     assert contents(four.drives) == ({"k": [BODY]}, expected)
+    write_file(four.drives[3] / "bucket" / orphan, b"{}")
+    assert contents(four.drives)[1] == expected | {"orphan": True}
 
 
 def test_pools_are_merged_and_a_missing_one_is_a_gap(four, tmp_path):
