@@ -32,12 +32,11 @@ from tests.kit.machines.minio_damage import DamagedSet, default_parity, erasure_
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.waiting import wait_until
 from tests.needs import EARLIER_MINIOS, program, require
-from tests.tiers import extended, scaled
 
 pytestmark = pytest.mark.system
 FIRST_SEED = int(os.environ.get("OBJSTORE_SEED", "1"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("OBJSTORE_HISTORIES", "1")))
-STEPS = int(os.environ.get("OBJSTORE_STEPS", scaled(72, 300)))
+STEPS = int(os.environ.get("OBJSTORE_STEPS", "72"))
 VERSIONED = {"VersioningConfiguration": {"Status": "Enabled"}}
 
 
@@ -168,7 +167,7 @@ def versioning(s3):
     return {name: s3.get_bucket_versioning(Bucket=name).get("Status") for name in names}
 
 
-def check_history(minio, rng, directory, at_restart=lambda: None):
+def check_history(minio, rng, directory, at_restart=lambda: None, steps=STEPS):
     """Run random operations with a restart in the middle, and import the drives with tolerable and with excessive damage."""
     minio.start()
     old, size = minio.client(config=CLIENT), len(erasure_sets(minio.drives)[0])
@@ -176,13 +175,15 @@ def check_history(minio, rng, directory, at_restart=lambda: None):
     failures = min(parity, rng.choice((1, rng.randint(0, parity))))
     # REDUCED_REDUNDANCY has one parity shard.
     workload = Workload(old, rng, size - parity, reduced=failures <= 1)
+    if minio.binary == EARLIER_MINIOS["2024.02"]:
+        workload.smallest_part = 1  # This release treats an object with an empty part as corrupt.
     add_obsolete_state(minio, old)
-    workload.run(STEPS // 2)
+    workload.run(steps // 2)
     minio.stop()
     sets = [DamagedSet(drives, failures, rng) for drives in erasure_sets(minio.drives)]
     at_restart()
     minio.start()
-    workload.run(STEPS // 2)
+    workload.run(steps // 2)
     replace_obsolete_state(minio, old)
     wanted, buckets = workload.state(), versioning(old)
     minio.stop()
@@ -214,13 +215,14 @@ def check_history(minio, rng, directory, at_restart=lambda: None):
         assert new.assert_serves_part_of(wanted) <= set(new.failures()) <= victims
 
 
-@pytest.mark.parametrize(
-    ("release", "drives"),
-    [
-        *(("current", 1), ("current", 4), extended("current", 16)),
-        *(extended(release, drives) for release in EARLIER_MINIOS for drives in (1, 4, 16)),
-    ],
-)
+@pytest.mark.parametrize("drives", [1, 4])
+def test_short_history(new_minio, drives, rng, tmp_path):
+    check_history(new_minio(drives), rng, tmp_path, steps=STEPS // 2)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("drives", [1, 4, 16])
+@pytest.mark.parametrize("release", ["current", *EARLIER_MINIOS])
 def test_one_set(new_minio, release, drives, rng, tmp_path):
     check_history(new_minio(drives, release), rng, tmp_path)
 

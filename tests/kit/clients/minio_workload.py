@@ -79,6 +79,7 @@ class Workload:
         self._s3, self._rng, self._reduced = s3, rng, reduced
         inline = (16 * _KIB * data_shards, 128 * _KIB * data_shards)
         self._sizes = (0, 1, 100, 4 * _KIB, 30_000, 64 * _KIB, *inline, _MIB, 2 * _MIB)
+        self.smallest_part = 0
         self._decks: dict[str, list[Any]] = {}
         self._written: list[Fields] = []
         self._retain_until = datetime(2090, 1, 1, tzinfo=UTC)
@@ -195,17 +196,20 @@ class Workload:
         for number in numbers:
             part, is_last = {"PartNumber": number}, number == numbers[-1]
             if is_last and shape == "copied":
-                copied = s3.upload_part_copy(**upload, **part, CopySource=self._version())
+                source = self._version()
+                if s3.head_object(**source)["ContentLength"] < self.smallest_part:
+                    return
+                copied = s3.upload_part_copy(**upload, **part, CopySource=source)
                 result = copied["CopyPartResult"]
             else:
                 size = (0 if shape == "empty end" else self._size()) + (0 if is_last else 5 * _MIB)
-                result = s3.upload_part(**upload, **part, **checksum, Body=self._body(size))
+                body = self._body(max(size, self.smallest_part))
+                result = s3.upload_part(**upload, **part, **checksum, Body=body)
             parts.append(part | _subset(result, ("ETag", *_CHECKSUMS)))
         if shape != "unfinished":
             upload |= _subset(fields, ["ChecksumType"])
             completed = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
             self._record(target, completed)
-            self._delete_if_corrupt()
 
     def _copy(self) -> None:
         target = self._target(with_data=True)
@@ -226,15 +230,15 @@ class Workload:
         self._record(target, self._s3.copy_object(**target, **fields, CopySource=source))
         self._delete_if_corrupt(digest)
 
-    def _delete_if_corrupt(self, digest: str = "") -> None:
+    def _delete_if_corrupt(self, digest: str) -> None:
         """Delete the last version if MinIO itself cannot serve it, because nothing could be compared with it.
 
-        A copy can get the wrong encryption or compression metadata, and release 2024.02 fails on empty parts.
+        A copy can get the wrong encryption or compression metadata.
         """
         version = {"VersionId": "null"} | self._written[-1]
         with suppress(BotoCoreError, ClientError):
             served = _read(self._s3, version["Bucket"], version["Key"], version["VersionId"])
-            if digest in ("", served["body"]):
+            if served["body"] == digest:
                 return
         with suppress(ClientError):  # A copy can inherit a legal hold.
             self._s3.put_object_legal_hold(**version, LegalHold={"Status": "OFF"})
@@ -300,18 +304,24 @@ def _probe(s3: Any, **version: str) -> tuple[int, str]:
 def _read(s3: Any, bucket: str, key: str, version_id: str) -> Fields:
     version = {"Bucket": bucket, "Key": key, "VersionId": version_id}
     head = s3.head_object(**version, ChecksumMode="ENABLED")
+    if (
+        "LastModified" not in head
+    ):  # MinIO sends no headers for some copies if a checksum is requested.
+        head = s3.head_object(**version)
     if bucket != "locked":  # MinIO's copies can carry a lock into a bucket that has no object lock.
         head = {name: value for name, value in head.items() if not name.startswith("ObjectLock")}
-    if key.endswith("/"):  # MinIO responds with the sealed ETag of an encrypted folder object.
-        head["ETag"] = head["ETag"].strip('"')[-32:]
+    if key.endswith("/") and len(head["ETag"]) > 96:
+        # MinIO does not decrypt the ETag of an encrypted folder object.
+        is_kms = head.get("ServerSideEncryption") == "aws:kms"
+        head["ETag"] = f'"{head["ETag"][-33:-1] if is_kms else hashlib.md5().hexdigest()}"'
     return _subset(head, (*_FIELDS, *_CHECKSUMS)) | {
+        "tags": {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(**version)["TagSet"]},
         "metadata": {name.lower(): value for name, value in head["Metadata"].items()},
         "date": int(head["LastModified"].timestamp()),
         "class": head.get("StorageClass", "STANDARD"),
         "is_encrypted": "ServerSideEncryption" in head,
         "is_held": head.get("ObjectLockLegalHoldStatus") == "ON",
         "body": hashlib.sha256(s3.get_object(**version)["Body"].read()).hexdigest(),
-        "tags": {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(**version)["TagSet"]},
     }
 
 
