@@ -247,6 +247,12 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
         for folder, has_files in islice(
             foreign_directories(path, is_shared=has_buckets).items(), 3
         ):
+            if has_files and any("xl.meta" in names for *_, names in islice(os.walk(folder), 100)):
+                yield (
+                    f"dirs: {path} has MinIO's objects, but not its hidden directory .minio.sys. Restore that, or start objstore "
+                    "on other volumes and rescue the objects with `objstore-node import DIR --to URL`"
+                )
+                return
             if has_buckets and has_files:
                 yield (
                     f"dirs: {folder} contains files, which objstore would not serve. Move them out of {path}, "

@@ -6,16 +6,19 @@ The store is opened on a private loopback port for the importer, and closed agai
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+import os
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import structlog
 
-from objstore.cli.swap.process import ImportJob, Message, run_importer
+from objstore.cli.swap.discard import discard
+from objstore.cli.swap.process import JOURNAL_NAME, ImportJob, Message, run_importer
 from objstore.cli.swap.record import ImportRecord, load_record, report_file, save_record
 from objstore.cli.swap.space import needed_bytes, require_space
 from objstore.cli.swap.survey import fingerprints, stamp, total
@@ -23,11 +26,11 @@ from objstore.clock import SystemClock
 from objstore.config.addresses import Address
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
-from objstore.config.volumes import STORE_NAME, volume_of
+from objstore.config.volumes import has_minio_data, volume_of
 from objstore.importer.minio.activity import require_stopped
 from objstore.importer.minio.installation import open_installation
 from objstore.importer.options import MinioDrives, Secrets
-from objstore.model.import_progress import ImportFailure, ImportProgress
+from objstore.model.import_progress import ImportProgress
 from objstore.model.limits import MIB
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
@@ -43,47 +46,86 @@ __all__ = ["import_volumes"]
 _LOG_EVERY_TICKS: Final = 5
 _FULL_BYTES: Final = 16 * MIB
 """With less free space, failures are probably due to that, and cannot be accepted."""
-_DELETED: Final = f"MinIO no longer has this bucket of an earlier attempt; to start over, remove {STORE_NAME} from each volume"
 
 _log = structlog.get_logger("objstore.import")
 
 
-async def import_volumes(
-    settings: Settings, readiness: Readiness, present: set[str], *, ignore_etags: bool
-) -> None:
-    """Start or resume the import, and record its end. `present` are the store's buckets. Raises `StartupError`."""
+async def import_volumes(settings: Settings, readiness: Readiness, *, ignore_etags: bool) -> None:
+    """Start or resume the import, and record its end. Raises `StartupError`."""
     volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
     require_stopped(volumes)
     before, drives = stamp(volumes), MinioDrives(volumes, Secrets.from_environment())
     readiness.step = "checking the free space for the import from MinIO"
     _log.info("minio_import_started", volumes=[*map(str, volumes)], step=readiness.step)
     installation = await asyncio.to_thread(open_installation, drives)
-    buckets = await asyncio.to_thread(installation.buckets)
+    _require_all_volumes(volumes, installation.gaps)
     require_space(settings, await total(needed_bytes(settings, installation.sizes())))
-    found = await fingerprints(volumes, buckets)
+    buckets = tuple(installation.buckets())
+    found = tuple(await fingerprints(volumes, buckets))
+    source = ImportRecord(buckets=buckets, fingerprints=found, stamp=before)
     readiness.step = "importing from MinIO"
+    while cause := await _attempt(settings, readiness, drives, source, ignore_etags=ignore_etags):
+        _log.warning("minio_import_restarted", cause=cause)
+        await asyncio.to_thread(discard, settings.storage.dirs)
+
+
+def _require_all_volumes(volumes: Sequence[Path], gaps: list[str]) -> None:
+    """An accepted failure is permanent, so a drive that may only be unmounted stops the start before anything is formatted."""
+    parent = Path(os.path.commonpath(volumes)).stat().st_dev
+    unmounted = [
+        one for one in volumes if not os.access(one, os.F_OK) or one.stat().st_dev == parent
+    ]
+    if any(map(has_minio_data, unmounted)):
+        unmounted = []  # The volumes are ordinary directories.
+    if causes := gaps + [f"{one} is not mounted, unlike the other volumes" for one in unmounted]:
+        raise StartupError(
+            *causes,
+            next_step="mount and name all of MinIO's volumes, and replace lost ones. To rescue what is left, start objstore on "
+            "other volumes, and run `objstore-node import DIR --to URL`",
+        )
+
+
+async def _attempt(
+    settings: Settings,
+    readiness: Readiness,
+    drives: MinioDrives,
+    source: ImportRecord,
+    *,
+    ignore_etags: bool,
+) -> str:
+    """Finish the import, or return why the store of an earlier attempt must be discarded."""
     async with _private_server(settings) as (node, endpoint):
-        if (record := await load_record(node.control)) and record.finished_at:
-            return
-        await save_record(node.control, ImportRecord())
-        report = report_file(settings.storage.dirs)
+        earlier, report = await load_record(node.control), report_file(settings.storage.dirs)
+        if earlier and earlier.finished_at:
+            return ""
+        if earlier and (cause := _obstacle(earlier, source, report)):
+            return cause
         report.parent.mkdir(mode=0o700, exist_ok=True)
-        job = ImportJob([*map(str, volumes)], drives.secrets, endpoint, str(report), ignore_etags)
+        await save_record(node.control, source)
+        volumes = [*map(str, drives.paths)]
+        job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags)
         last = await _run(job, readiness)
-        if stamp(volumes) != before:
+        if stamp(drives.paths) != source.stamp:
             cause = "MinIO has used the volumes during the import"
-            raise StartupError(cause, next_step="stop MinIO, and start the server again to resume")
-        for name in sorted(present.difference(buckets)):
-            last.progress.failed += 1
-            last.progress.failures.append(ImportFailure(name, "", "", _DELETED))
+            raise StartupError(cause, next_step="stop MinIO, and start the server again")
         if failed := last.progress.failed:
             require_space(settings, _FULL_BYTES)
             if not settings.storage.import_minio_accept_failures:
                 raise _failure_error(last.progress, report)
-        now = node.clock.now()
-        record = ImportRecord(now, failed, last.unverified, (*buckets,), (*found,), before)
-        await save_record(node.control, record)
+        result = {"finished_at": node.clock.now(), "failed": failed, "unverified": last.unverified}
+        await save_record(node.control, msgspec.structs.replace(source, **result))
     _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)
+    return ""
+
+
+def _obstacle(earlier: ImportRecord, source: ImportRecord, report: Path) -> str:
+    """A resumed import cannot undo everything: it deletes no bucket, no locked version, and nothing without its journal."""
+    if not report.with_name(JOURNAL_NAME).exists():
+        return "the journal of the last attempt is missing"
+    has_written = earlier.stamp != source.stamp and {*source.fingerprints} - {*earlier.fingerprints}
+    if has_written or {*earlier.buckets} - {*source.buckets}:
+        return "MinIO's data has changed since the last attempt"
+    return ""
 
 
 @asynccontextmanager

@@ -24,8 +24,9 @@ from objstore.model.import_progress import ImportProgress
 from objstore.model.startup import StartupError
 from objstore.outbound.s3 import S3Endpoint
 
-__all__ = ["ImportJob", "Message", "run_importer"]
+__all__ = ["JOURNAL_NAME", "ImportJob", "Message", "run_importer"]
 
+JOURNAL_NAME: Final = "journal.db"
 _LINE_BYTES_MAX: Final = 1 << 20
 
 
@@ -96,7 +97,7 @@ def _main() -> None:
     options = ImportOptions(
         source=MinioDrives(tuple(map(Path, job.volumes)), job.secrets),
         destination=_OwnStore(job.destination),
-        journal=Path(job.report).with_name("journal.db"),
+        journal=Path(job.report).with_name(JOURNAL_NAME),
         ignore_etags=job.ignore_etags,
         # No client has written to the store, so whatever differs there is from an earlier attempt.
         overwrite=True,

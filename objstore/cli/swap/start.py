@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
+from objstore.cli.swap.discard import finish_discarding
 from objstore.cli.swap.record import (
     ImportRecord,
     inspect_store,
@@ -50,7 +51,11 @@ async def open_imported(
     ignore_etags: bool,
 ) -> AsyncIterator[Node]:
     """Open the node once its import has finished. Raises `StartupError`."""
-    await _import_if_due(settings, readiness, ignore_etags=ignore_etags)
+    try:
+        await _import_if_due(settings, readiness, ignore_etags=ignore_etags)
+    except (OSError, ObjstoreError) as error:
+        cause = f"the import from MinIO cannot be checked or finished: {error}"
+        raise StartupError(cause, next_step="check the drives, and start again") from error
     async with open_node(settings, readiness) as node:
         if (record := await load_record(node.control)) is None:
             yield node
@@ -83,6 +88,7 @@ async def open_imported(
 
 async def _import_if_due(settings: Settings, readiness: Readiness, *, ignore_etags: bool) -> None:
     directories, is_cluster = settings.storage.dirs, bool(settings.cluster.join)
+    await asyncio.to_thread(finish_discarding, directories)
     record, buckets = await asyncio.to_thread(inspect_store, directories)
     has_source = any(has_minio_data(volume_of(one)) for one in directories)
     is_due = not record.finished_at if record else has_source and not (buckets or is_cluster)
@@ -92,11 +98,7 @@ async def _import_if_due(settings: Settings, readiness: Readiness, *, ignore_eta
         raise _unfinished_error()
     from objstore.cli.swap.importing import import_volumes  # noqa: PLC0415 - only this start needs it
 
-    try:
-        await import_volumes(settings, readiness, buckets, ignore_etags=ignore_etags)
-    except (OSError, ObjstoreError) as error:
-        cause = f"the import from MinIO did not finish: {error}"
-        raise StartupError(cause, next_step="check the drives, and start again") from error
+    await import_volumes(settings, readiness, ignore_etags=ignore_etags)
 
 
 def _unfinished_error() -> StartupError:

@@ -11,6 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -34,6 +35,8 @@ __all__ = ["ErasureSet"]
 
 _FOLDER: Final = b"__XLDIR__"
 _PART_FILE: Final = re.compile(rb"(.+)/(?:[0-9a-f-]{36}|legacy)/part\.[0-9]+", re.DOTALL)
+_WRITE: Final = attrgetter("mtime_ns", "data_dir", "k", "stored_sizes")
+"""What distinguishes two writes of one version ID."""
 _RESTORE: Final = "add any missing drive, or restore it from a backup"
 
 
@@ -96,7 +99,7 @@ class ErasureSet:
     def versions(self, bucket: str, key: bytes) -> Iterator[Record | Finding]:
         folder = b"%b/%b/" % (bucket.encode(), key[:-1] + _FOLDER if key[-1:] == b"/" else key)
         copies, readable, cause = self._read(folder)
-        if cause and (len(readable) < self._quorum):
+        if cause and self._is_lost(folder, readable):
             yield Finding(key, cause)
         elif cause and not copies:
             yield Finding(key, f"skipped: most drives do not have it, and {cause}", "", False)
@@ -106,6 +109,12 @@ class ErasureSet:
         elif count := sum(_has_only_data(drive.root + folder) for drive in self.drives):
             reason = "it has data files but no xl.meta; restore it from a backup, or move its directory away if it was deleted"
             yield Finding(key, reason, is_failure=count >= self._quorum)
+
+    def _is_lost(self, folder: bytes, readable: list[Drive]) -> bool:
+        """Return whether too few drives can tell the key's state, or a quorum has the key but too few of its files are intact."""
+        holders = {one for one in self.drives if os.path.lexists(one.root + folder + b"xl.meta")}
+        intact = len(holders.intersection(readable))
+        return len(readable) < self._quorum or intact < self._quorum <= len(holders)
 
     def _read(self, folder: bytes) -> tuple[dict[bytes, list[_Copy]], list[Drive], str]:
         """Return the copies by version ID, the drives whose file is intact or absent, and the error of another drive."""
@@ -133,9 +142,7 @@ class ErasureSet:
         self, key: bytes, folder: bytes, copies: list[_Copy], readable: list[Drive]
     ) -> Iterator[Record | Finding]:
         version_id = str(UUID(bytes=copies[0].entry.id)) if any(copies[0].entry.id) else NULL
-        chosen = _ranked(copies, lambda one: (one.mtime_ns, one.data_dir, one.k, one.stored_sizes))[
-            0
-        ]
+        chosen = _ranked(copies, _WRITE)[0]
         share = f"only {len(chosen)} of {self.size} drives have this version"
         holders = [copy.drive for copy in copies]
         lacking = (drive for drive in readable if drive not in holders)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from objstore.config.minio.volumes import expand
 from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio.drives import Topology, identify
 from objstore.importer.minio.erasure import ErasureSet
@@ -33,6 +34,11 @@ class _Decommission(msgspec.Struct):
 class _Pool(msgspec.Struct):
     arguments: str = msgspec.field(name="cl")
     decommission: _Decommission | None = msgspec.field(name="dec", default=None)
+
+    def count_drives(self) -> int:
+        with suppress(ValueError):
+            return sum(len(expand(word)) for word in self.arguments.split())
+        return 0
 
 
 class _Pools(msgspec.Struct):
@@ -157,22 +163,29 @@ class Installation:
 
     def _check_pools(self, topology: Topology) -> None:
         """`format.json` describes only the drive's own pool."""
+        pools = self._pools()
         if topology.is_inferred:
-            self.gaps.append(
-                f"no drive has a readable {MINIO_NAME}/format.json, so only the objects of one erasure set can be recovered"
-            )
-        try:
-            data = self.read("pool.bin") if topology.sets and not self.gaps else None
-            pools = msgspec.msgpack.decode(data[4:], type=_Pools).pools if data else []
-        except (ItemError, msgspec.DecodeError, ValueError, RecursionError):
-            self.warnings.append("the list of pools is damaged; check that you named all drives")
-            return
+            cause = f"no drive has a readable {MINIO_NAME}/format.json"
+            if len(pools) == 1 and pools[0].count_drives() == self._sets[0].size:
+                self.warnings.append(f"{cause}, so their order is taken from the objects")
+            else:
+                self.gaps.append(
+                    f"{cause}, so only the objects of one erasure set can be recovered"
+                )
         active = [one for one in pools if not (one.decommission and one.decommission.is_complete)]
         names = ", ".join(one.arguments for one in active)
         if topology.pools < len(active):
             self.gaps.append(f"a pool is missing; name the drives of all pools: {names}")
         elif topology.pools < len(pools):
             self.warnings.append(f"a pool was decommissioned; check that you named these: {names}")
+
+    def _pools(self) -> list[_Pool]:
+        try:
+            data = self.read("pool.bin") if self._sets and not self.gaps else None
+            return msgspec.msgpack.decode(data[4:], type=_Pools).pools if data else []
+        except (ItemError, msgspec.DecodeError, ValueError, RecursionError):
+            self.warnings.append("the list of pools is damaged; check that you named all drives")
+            return []
 
     def _choose_buckets(self, directories: list[dict[str, bool]]) -> list[str]:
         chosen = []

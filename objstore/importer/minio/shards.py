@@ -88,7 +88,8 @@ class PartReader:
                 self._blame(index)
                 return rest
         raise DamageError(
-            "its shards contradict each other; leave out a drive whose files were copied from another one"
+            "its shards contradict each other; leave out a drive whose files were copied from another one, "
+            "or move .minio.sys aside on all drives if it came from another installation"
         )
 
     def _confirmed_without(self, blocks: _Blocks, suspects: Collection[int]) -> _Blocks | None:

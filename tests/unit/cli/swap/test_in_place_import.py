@@ -15,6 +15,7 @@ from click.testing import CliRunner
 from objstore.cli.main import cli
 from objstore.cli.server import translate
 from objstore.cli.swap import old_files
+from objstore.cli.swap.discard import finish_discarding
 from objstore.cli.swap.record import inspect_store
 from objstore.cli.swap.space import needed_bytes
 from objstore.cli.swap.start import open_imported
@@ -24,6 +25,7 @@ from objstore.config.volumes import STORE_NAME, store_directories
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.server.node import open_node
+from tests.kit.minio_files import ConstructedSet
 
 pytestmark = pytest.mark.usefixtures("small_layout")
 
@@ -109,9 +111,49 @@ def test_failures_stop_the_start_until_they_are_accepted(volume):
     with pytest.raises(StartupError, match="OBJSTORE_IMPORT_MINIO=true"):
         start(volume, import_minio="false")
     (volume / "empty").rmdir()
-    assert "2 failures" in start(volume, import_minio_accept_failures="true")
+    assert "1 failure" in start(volume, import_minio_accept_failures="true")
+    assert inspect_store([volume / STORE_NAME])[1] == {"tmp"}
     assert "INCOMPLETE" in start(volume, import_minio="false")
-    assert "2 failures" in refusal(volume)
+    assert "1 failure" in refusal(volume)
+
+
+def test_an_attempt_resumes_with_its_journal_and_starts_over_without_it(volume):
+    def fail():
+        with pytest.raises(StartupError, match="1 failure"):
+            start(volume)
+        report = (volume / STORE_NAME / "minio-import/report.jsonl").read_text()
+        return json.loads(report.splitlines()[-1])["versions_copied"]
+
+    (volume / "tmp/link").symlink_to("a")
+    assert [fail(), fail()] == [1, 0]
+    shutil.rmtree(volume / STORE_NAME / "minio-import")
+    assert fail() == 1
+
+
+def test_an_interrupted_discard_continues_only_if_every_directory_was_marked(tmp_path):
+    one, two, emptied = directories = [tmp_path / name for name in "abc"]
+    emptied.mkdir()
+    for marked, left in (([one], 4), ([one, two], 0)):
+        for path in (
+            one / "shards/x",
+            two / "shards/x",
+            *(d / "objstore-discarded" for d in marked),
+        ):
+            write(path)
+        finish_discarding(directories)
+        assert len([*tmp_path.glob("*/**/*")]) == left
+
+
+def test_missing_drives_cannot_be_accepted_as_a_failure(tmp_path):
+    drive = ConstructedSet(tmp_path, 2, 2).drives[0]
+    with pytest.raises(StartupError, match="fewer than half"):
+        start(drive, import_minio_accept_failures="true")
+    assert not (drive / STORE_NAME).exists()
+
+
+def test_a_volume_without_the_system_directory_is_not_taken_for_ordinary_files(tmp_path):
+    write(tmp_path / "bucket/a/b/xl.meta")
+    assert "objstore-node import" in str(check(settings_of(tmp_path)))
 
 
 def test_nothing_is_written_without_enough_space(volume):

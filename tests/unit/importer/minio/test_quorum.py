@@ -140,6 +140,24 @@ def test_lost_files_are_not_taken_for_a_deletion(four, loss):
     assert contents(four.drives) == ({}, {"k": True})
 
 
+def test_a_damaged_file_still_shows_that_its_drive_has_the_key(four):
+    four.put("bucket/lost", b"x", on=[0, 1])
+    flip(four.drives[0] / "bucket/lost/xl.meta", 50)
+    assert contents(four.drives)[1] == {"lost": True}
+
+
+@pytest.mark.parametrize(("arguments", "gaps"), [("/d{1...4}", 0), ("/d{1...8}", 1)])
+def test_without_format_json_the_list_of_pools_tells_whether_a_set_is_missing(
+    four, arguments, gaps
+):
+    pools = msgspec.msgpack.encode({"pls": [{"cl": arguments}]})
+    four.put(".minio.sys/pool.bin", b"\1\0\1\0" + pools)
+    for drive in four.drives:
+        (drive / ".minio.sys/format.json").write_text("")
+    assert len(opened(four.drives).gaps) == gaps
+    assert contents(four.drives[::-1]) == ({"k": [BODY]}, {})
+
+
 def test_an_unreadable_version_fails_alone_and_deleted_ones_are_left_out(four):
     internal = "x-minio-internal-"
     four.put("bucket/k", b"1", version=1, system={internal + "transition-status": b"complete"})
