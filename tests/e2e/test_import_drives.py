@@ -176,7 +176,9 @@ def check_history(minio, rng, directory, at_restart=lambda: None, steps=STEPS):
     # REDUCED_REDUNDANCY has one parity shard.
     workload = Workload(old, rng, size - parity, reduced=failures <= 1)
     if minio.binary == EARLIER_MINIOS["2024.02"]:
-        workload.smallest_part = 1  # This release treats an object with an empty part as corrupt.
+        # This release loses the data directories of empty multipart objects, and of some versions after a suspension.
+        workload.smallest_part = 1
+        workload.versioning_states = ["Suspended"]
     add_obsolete_state(minio, old)
     workload.run(steps // 2)
     minio.stop()

@@ -79,6 +79,7 @@ class Workload:
         self._s3, self._rng, self._reduced = s3, rng, reduced
         inline = (16 * _KIB * data_shards, 128 * _KIB * data_shards)
         self._sizes = (0, 1, 100, 4 * _KIB, 30_000, 64 * _KIB, *inline, _MIB, 2 * _MIB)
+        self.versioning_states = ["Enabled", "Suspended"]
         self.smallest_part = 0
         self._decks: dict[str, list[Any]] = {}
         self._written: list[Fields] = []
@@ -236,7 +237,7 @@ class Workload:
         A copy can get the wrong encryption or compression metadata.
         """
         version = {"VersionId": "null"} | self._written[-1]
-        with suppress(BotoCoreError, ClientError):
+        with suppress(BotoCoreError, ClientError, KeyError):  # A response can lack all headers.
             served = _read(self._s3, version["Bucket"], version["Key"], version["VersionId"])
             if served["body"] == digest:
                 return
@@ -270,7 +271,7 @@ class Workload:
         self._s3.put_object_retention(**version, Retention=lock, BypassGovernanceRetention=True)
 
     def _toggle_versioning(self) -> None:
-        status = {"Status": self._draw("versioning", ("Enabled", "Suspended"))}
+        status = {"Status": self._draw("versioning", self.versioning_states)}
         self._s3.put_bucket_versioning(Bucket="toggled", VersioningConfiguration=status)
 
 
@@ -304,10 +305,6 @@ def _probe(s3: Any, **version: str) -> tuple[int, str]:
 def _read(s3: Any, bucket: str, key: str, version_id: str) -> Fields:
     version = {"Bucket": bucket, "Key": key, "VersionId": version_id}
     head = s3.head_object(**version, ChecksumMode="ENABLED")
-    if (
-        "LastModified" not in head
-    ):  # MinIO sends no headers for some copies if a checksum is requested.
-        head = s3.head_object(**version)
     if bucket != "locked":  # MinIO's copies can carry a lock into a bucket that has no object lock.
         head = {name: value for name, value in head.items() if not name.startswith("ObjectLock")}
     if key.endswith("/") and len(head["ETag"]) > 96:
