@@ -82,6 +82,7 @@ class Workload:
         self.versioning_states = ["Enabled", "Suspended"]
         self.smallest_part = 0
         self._decks: dict[str, list[Any]] = {}
+        self._corrupt: dict[tuple[str, str, str], str] = {}
         self._written: list[Fields] = []
         self._retain_until = datetime(2090, 1, 1, tzinfo=UTC)
         for operation in ("PutObjectRetention", "PutObjectLegalHold"):
@@ -121,6 +122,9 @@ class Workload:
                 if name not in state and status != 404:
                     state[name] = {"is_marker": True} if status == 405 else _read(self._s3, *name)
                     state[name]["is_latest"] = _probe(self._s3, **target)[1] == version_id
+        # A corrupt copy that MinIO did not delete must be imported with the body of its original.
+        for name in self._corrupt.keys() & state.keys():
+            state[name]["body"] = self._corrupt[name]
         return state
 
     def _draw(self, subject: str, choices: Sequence[Choice]) -> Choice:
@@ -241,6 +245,8 @@ class Workload:
             served = _read(self._s3, version["Bucket"], version["Key"], version["VersionId"])
             if served["body"] == digest:
                 return
+        if version["VersionId"] != "null":
+            self._corrupt[version["Bucket"], version["Key"], version["VersionId"]] = digest
         with suppress(ClientError):  # A copy can inherit a legal hold.
             self._s3.put_object_legal_hold(**version, LegalHold={"Status": "OFF"})
         self._s3.delete_object(**version)
