@@ -324,7 +324,7 @@ def _save_cluster(
 def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool) -> int:
     from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - see the module docstring
 
-    line = _Line("restored")
+    line, dirs = _Line("restored"), store_directories(dirs)
     try:
         made = restore_backup(folder, dirs, as_new=as_new, progress=line.show)
     except StartupError as error:

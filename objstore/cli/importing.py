@@ -14,10 +14,16 @@ from urllib.parse import unquote_to_bytes
 import click
 
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import Parsed, duration, hidden_flag, json_option, option_group
+from objstore.cli.options import (
+    Parsed,
+    duration,
+    expand_ranges,
+    hidden_flag,
+    json_option,
+    option_group,
+)
 from objstore.cli.output import echo, format_size, json_result, show_progress
 from objstore.clock import SystemClock
-from objstore.config.minio.volumes import expand
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
 from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
@@ -25,6 +31,7 @@ from objstore.importer.report import Report
 from objstore.model.startup import StartupError
 from objstore.outbound.credentials import ProviderChain
 from objstore.outbound.s3 import S3Endpoint
+from objstore.server.process.allocator import keep_freed_memory
 
 __all__ = ["import_"]
 
@@ -188,6 +195,7 @@ def _run(options: ImportOptions, display: _Display) -> None:
         with suppress(asyncio.CancelledError):
             await run_import(options, display.report, SystemClock(), display.tick)
 
+    keep_freed_memory()
     uvloop.run(main())
 
 
@@ -245,11 +253,7 @@ def _drives(sources: tuple[str, ...], to: Location, given: dict[str, Any]) -> Mi
             "several sources must be the directories of MinIO's drives, and --to then names no bucket; "
             "select buckets with --include 'BUCKET/*'"
         )
-    try:
-        names = [name for text in sources for name in (expand(text) if "..." in text else [text])]
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
-    paths = tuple(sorted({Path(name).resolve() for name in names}))
+    paths = tuple(sorted({path.resolve() for path in expand_ranges(sources)}))
     if len(paths) == 1 and not is_drive(paths[0]):
         return None
     if given["watch"]:

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
+from objstore.config.minio.volumes import expand
 from objstore.config.quantities import format_duration, parse_duration
 
 __all__ = [
@@ -19,6 +20,7 @@ __all__ = [
     "command_group",
     "config_option",
     "duration",
+    "expand_ranges",
     "hidden_alias",
     "hidden_flag",
     "json_option",
@@ -110,3 +112,15 @@ def hidden_flag(command: click.Command, flag: str, former: str) -> None:
     alias: Any = copy(next(option for option in command.params if flag in option.opts))
     alias.opts, alias.hidden = [former], True
     command.params.append(alias)
+
+
+def expand_ranges(paths: Iterable[str | Path]) -> list[Path]:
+    """Expand MinIO's ranges, such as `/mnt/disk{1...4}`."""
+    try:
+        return [
+            Path(one)
+            for text in map(str, paths)
+            for one in (expand(text) if "..." in text else [text])
+        ]
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error

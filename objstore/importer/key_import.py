@@ -112,7 +112,7 @@ class KeyImport:
             self._failure, differences = f"it is unverified: {self._failure}", ["unverified"]
         self._report.fail(self._name, self._key, self._failure, version_id, differences)
         if is_outage(error):
-            self._buckets.has_outage = True
+            self._buckets.has_outage, self._report.outage = True, str(error)
             await self._context.outages.count(error)
 
     async def _verify_all(self) -> None:

@@ -21,7 +21,7 @@ from objstore.model.import_progress import (
     ImportState,
 )
 
-__all__ = ["Report", "display_text"]
+__all__ = ["Report", "describe", "display_text"]
 
 
 class Report:
@@ -41,6 +41,8 @@ class Report:
         self.verified = 0
         self.size_only = 0
         """Copied versions for which the source had no digest."""
+        self.outage = ""
+        """The last failure that an unavailable or full server caused."""
         self.differences = Counter[Difference]()
         self.shows_all = False
         """Whether to print every failure, and not only the first ones."""
@@ -136,9 +138,7 @@ class Report:
         self._write({"type": kind, **msgspec.structs.asdict(item), **more})
         if number > FAILURES_MAX and item.bucket and not (self.shows_all and kind == "failure"):
             return
-        name = "/".join(filter(None, (item.bucket, item.key)))
-        version = f" (version {item.version_id})" if item.version_id not in ("", "null") else ""
-        line = f"{kind}: {name}{version}: {item.reason}" if name else f"{kind}: {item.reason}"
+        line = f"{kind}: {describe(item)}"
         if number <= FAILURES_MAX:
             self._shown.add(line)
         if line not in self._shown_before:
@@ -147,6 +147,12 @@ class Report:
     def _write(self, record: dict[str, object]) -> None:
         if self._file is not None:
             self._file.write(msgspec.json.encode(record) + b"\n")
+
+
+def describe(item: ImportFailure) -> str:
+    name = "/".join(filter(None, (item.bucket, item.key)))
+    version = f" (version {item.version_id})" if item.version_id not in ("", "null") else ""
+    return f"{name}{version}: {item.reason}" if name else item.reason
 
 
 def display_text(data: bytes) -> str:

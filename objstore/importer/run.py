@@ -216,6 +216,7 @@ class _Importer:
             await action()
         except (OutboundError, ItemError) as error:
             if is_outage(error):
+                self._report.outage = str(error)
                 await self._context.outages.check(error)
             self._report.fail(bucket.name, b"", str(error))
             return False

@@ -87,6 +87,12 @@ class ConstructedSet:
             self._files[folder][bytes(16)][0]["V2Obj"]["MetaUsr"]["X-Amz-Tagging"] = tags
             self._save(folder)
 
+    def copy_onto_itself(self, name: str) -> None:
+        """Give the null version the wrong shard numbers that MinIO leaves."""
+        for number, drive in enumerate(self.drives, 1):
+            self._files[drive / name][bytes(16)][0]["V2Obj"]["EcIndex"] = number
+            self._save(drive / name)
+
     def part_file(self, position: int, name: str) -> Path:
         return next((self.drives[position] / name).glob("*/part.1"))
 

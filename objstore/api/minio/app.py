@@ -172,10 +172,10 @@ class MinioAdminApi:
         return self._pipeline.caller_of(proof, now), secret
 
     async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
+        if cached := self._last_key.get((secret, salt)):
+            return cached
         loop = asyncio.get_running_loop()
-        key = self._last_key.get((secret, salt)) or await loop.run_in_executor(
-            self._deriving, derive_key, secret, salt
-        )
+        key = await loop.run_in_executor(self._deriving, derive_key, secret, salt)
         if salt is not None:
             self._last_key = {(secret, salt): key}
         return key

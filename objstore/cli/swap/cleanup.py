@@ -10,7 +10,7 @@ import click
 
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH, json_option
+from objstore.cli.options import PATH, expand_ranges, json_option
 from objstore.cli.output import echo_response, format_size, suggest
 from objstore.cli.swap import old_files
 from objstore.cli.swap.record import ImportRecord, inspect_store, report_file
@@ -50,7 +50,7 @@ _BY_HAND: Final = (
 @yes_option
 @json_option
 def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) -> int:
-    directories = store_directories([*dict.fromkeys(volumes)])
+    directories = store_directories([*dict.fromkeys(expand_ranges(volumes))])
     volumes, files, size = tuple(map(volume_of, directories)), 0, 0
     try:
         before, whole = activity_stamp(volumes), [*filter(has_minio_data, volumes)]
@@ -72,7 +72,7 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
     folders = [] if dry_run else [volume / name for volume in volumes for name in buckets]
     kept = [str(folder) for folder in folders if folder.exists()]
     lines = [f"{'Would remove' if dry_run else 'Removed'} {amount}."]
-    lines += [f"Kept {folder}, which contains other files." for folder in kept]
+    lines += [f"Kept {folder}, which is a link or contains other files." for folder in kept]
     result = {"dry_run": dry_run, "files": files, "bytes": size, "kept": kept}
     echo_response(result, lines, is_json=is_json)
     return 0
@@ -89,8 +89,8 @@ def _require_imported(directories: Sequence[Path], drives: Sequence[Path]) -> Im
     record, _ = inspect_store(directories)
     if record is None or not record.finished_at:
         raise StartupError(
-            "these volumes have no store whose import from MinIO has finished",
-            next_step="name the volumes of a server that has started with OBJSTORE_IMPORT_MINIO=true",
+            "these volumes have no store whose import from MinIO has finished, or it has become a cluster",
+            next_step="name the volumes of a standalone server that has started with OBJSTORE_IMPORT_MINIO=true",
         )
     if record.failed or record.unverified:
         gaps = f"{counted(record.failed, 'failure')} and {counted(record.unverified, 'unverified version')}"

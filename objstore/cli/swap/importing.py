@@ -30,8 +30,8 @@ from objstore.config.volumes import has_minio_data, volume_of
 from objstore.importer.minio.activity import require_stopped
 from objstore.importer.minio.installation import open_installation
 from objstore.importer.options import MinioDrives, Secrets
+from objstore.importer.report import describe
 from objstore.model.import_progress import ImportProgress
-from objstore.model.limits import MIB
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 from objstore.model.startup import StartupError
@@ -44,8 +44,6 @@ from objstore.tasks import background
 __all__ = ["import_volumes"]
 
 _LOG_EVERY_TICKS: Final = 5
-_FULL_BYTES: Final = 16 * MIB
-"""With less free space, failures are probably due to that, and cannot be accepted."""
 
 _log = structlog.get_logger("objstore.import")
 
@@ -62,7 +60,9 @@ async def import_volumes(settings: Settings, readiness: Readiness, *, ignore_eta
     require_space(settings, await total(needed_bytes(settings, installation.sizes())))
     buckets = tuple(installation.buckets())
     found = tuple(await fingerprints(volumes, buckets))
-    source = ImportRecord(buckets=buckets, fingerprints=found, stamp=before)
+    source = ImportRecord(
+        buckets=buckets, fingerprints=found, stamp=before, installation=installation.id
+    )
     readiness.step = "importing from MinIO"
     while cause := await _attempt(settings, readiness, drives, source, ignore_etags=ignore_etags):
         _log.warning("minio_import_restarted", cause=cause)
@@ -108,10 +108,9 @@ async def _attempt(
         if stamp(drives.paths) != source.stamp:
             cause = "MinIO has used the volumes during the import"
             raise StartupError(cause, next_step="stop MinIO, and start the server again")
-        if failed := last.progress.failed:
-            require_space(settings, _FULL_BYTES)
-            if not settings.storage.import_minio_accept_failures:
-                raise _failure_error(last.progress, report)
+        failed = last.progress.failed
+        if failed and not settings.storage.import_minio_accept_failures:
+            raise _failure_error(last.progress, report)
         result = {"finished_at": node.clock.now(), "failed": failed, "unverified": last.unverified}
         await save_record(node.control, msgspec.structs.replace(source, **result))
     _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)
@@ -123,7 +122,8 @@ def _obstacle(earlier: ImportRecord, source: ImportRecord, report: Path) -> str:
     if not report.with_name(JOURNAL_NAME).exists():
         return "the journal of the last attempt is missing"
     has_written = earlier.stamp != source.stamp and {*source.fingerprints} - {*earlier.fingerprints}
-    if has_written or {*earlier.buckets} - {*source.buckets}:
+    lost_buckets = {*earlier.buckets} - {*source.buckets}
+    if has_written or lost_buckets or earlier.installation != source.installation:
         return "MinIO's data has changed since the last attempt"
     return ""
 
@@ -166,7 +166,7 @@ async def _run(job: ImportJob, readiness: Readiness) -> Message:
 def _failure_error(progress: ImportProgress, report: Path) -> StartupError:
     return StartupError(
         f"the import from MinIO has {counted(progress.failed, 'failure')}; its report is {report}",
-        *(f"{one.bucket}/{one.key}: {one.reason}".lstrip("/: ") for one in progress.failures),
+        *map(describe, progress.failures),
         next_step="remove the causes and start again, or go back to MinIO, whose files are unchanged. To serve without "
         "what has failed, also set OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES=true",
     )

@@ -20,9 +20,10 @@ import uvloop
 from objstore.clock import SystemClock
 from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
 from objstore.importer.report import Report
-from objstore.model.import_progress import ImportProgress
+from objstore.model.import_progress import TEXT_MAX, ImportProgress
 from objstore.model.startup import StartupError
 from objstore.outbound.s3 import S3Endpoint
+from objstore.server.process.allocator import keep_freed_memory
 
 __all__ = ["JOURNAL_NAME", "ImportJob", "Message", "run_importer"]
 
@@ -103,8 +104,11 @@ def _main() -> None:
         overwrite=True,
         force_configuration=True,
     )
+    keep_freed_memory()
     try:
         uvloop.run(run_import(options, report, SystemClock(), send))
+        # The operator can accept that MinIO's data is unreadable, but not that the new store was full.
+        report.progress.error = report.progress.error or report.outage[:TEXT_MAX]
     except (StartupError, OSError) as error:
         report.progress.error = str(error).replace("\n", "; ")
     send()

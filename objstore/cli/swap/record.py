@@ -35,6 +35,7 @@ class ImportRecord(msgspec.Struct, frozen=True, array_like=True):
     """MinIO's activity stamp when the fingerprints were last compared."""
     is_outdated: bool = False
     """Whether that comparison found a difference."""
+    installation: str = ""
 
 
 _CODEC: Final = RecordCodec(ImportRecord, version=1)

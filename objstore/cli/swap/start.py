@@ -70,11 +70,13 @@ async def open_imported(
             _log.warning("minio_import_incomplete", cause=gap)
             notices.append(f"INCOMPLETE    {gap}")
 
+        is_removable = not (record.failed or record.unverified or settings.cluster.join)
+
         async def compare() -> None:
             if await _is_outdated(node, record, volumes):
                 _log.warning("minio_wrote_after_import", cause=_OUTDATED)
                 notices.append(f"NOT IMPORTED  {_OUTDATED}")
-            elif any(map(has_minio_data, volumes)) and not (record.failed or record.unverified):
+            elif any(map(has_minio_data, volumes)) and is_removable:
                 notices.append(
                     "Imported      from MinIO; the command cleanup-minio removes its files"
                 )

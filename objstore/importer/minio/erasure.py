@@ -193,7 +193,7 @@ class _Shards:
                 shards[drive.position] = Shard(drive, self._folder + b"xl.meta", offset)
         numbers = enumerate(entry.distribution)
         indexed = {n - 1: shards[at] for at, n in numbers if at in shards and 0 < n <= scheme.width}
-        reader = PartReader(scheme, indexed)
+        reader = PartReader(self._folder[:-1], scheme, indexed)
         return reader.read(part.stored_size, entry.block_bytes, checks_hashes=checks_hashes)
 
 

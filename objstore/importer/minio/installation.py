@@ -149,7 +149,7 @@ class Installation:
         """Describe the drives on which reads have found damage so far."""
         for drive in (drive for one in self._sets for drive in one.drives if drive.faults):
             example = display_text(drive.first_fault)
-            yield f"{drive.path} has missing or damaged shards, such as {example} ({drive.faults:,} found)"
+            yield f"{drive.path} has missing or damaged shards, such as one of {example} ({drive.faults:,} found)"
 
     def _check_sets(self) -> None:
         for one in self._sets:

@@ -35,8 +35,8 @@ class Shard(NamedTuple):
 class PartReader:
     """Reads a part once, and counts missing and damaged shards on their drives. It keeps no file open between blocks."""
 
-    def __init__(self, scheme: Scheme, shards: Mapping[int, Shard]) -> None:
-        self._scheme, self._shards = scheme, shards
+    def __init__(self, name: bytes, scheme: Scheme, shards: Mapping[int, Shard]) -> None:
+        self._name, self._scheme, self._shards = name, scheme, shards
         self._damaged: set[int] = set()
         self._cause = ""
 
@@ -50,9 +50,9 @@ class PartReader:
             if checks_hashes:
                 intact = filter(_matches_hash, blocks.values())
                 self._require(sum(1 for _ in zip(range(k), intact, strict=False)))
-            data = {index: block[_HASH_BYTES:] for index, block in blocks.items()}
+            data: dict[int, Buffer] = {index: one[_HASH_BYTES:] for index, one in blocks.items()}
             missing = [index for index in range(k) if index not in blocks]
-            data.update(zip(missing, map(memoryview, self._compute(blocks, missing)), strict=True))
+            data.update(zip(missing, self._compute(blocks, missing), strict=True))
             yield b"".join([data[index] for index in range(k)])[:length]
             offset += stored
 
@@ -117,9 +117,9 @@ class PartReader:
     def _blame(self, index: int) -> None:
         if index not in self._damaged:
             self._damaged.add(index)
-            drive, path, _ = self._shards[index]
+            drive = self._shards[index].drive
             drive.faults += 1
-            drive.first_fault = drive.first_fault or path
+            drive.first_fault = drive.first_fault or self._name
 
 
 def _matches_hash(block: memoryview) -> bool:

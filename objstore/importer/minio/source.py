@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from itertools import chain
@@ -30,7 +30,9 @@ from objstore.threads import ThreadCall, Threads
 __all__ = ["DriveBucket", "DriveReader"]
 
 _T = TypeVar("_T")
-_THREADS: Final = 16
+_THREADS: Final = 8
+_STREAMS_MAX: Final = 8
+"""Large bodies that are read at once. Each holds several MiB, and more would only make hard disks seek."""
 _SMALL_BYTES: Final = 128 * 1024
 _WAIT_MAX_S: Final = 0.001
 _PAGE_SIZE: Final = 1000
@@ -50,6 +52,7 @@ class DriveReader:
         self.report, self.doubts_etags = report, doubts_etags
         self._clock, self._checked_s = clock, clock.monotonic_s()
         self._threads = Threads(_THREADS, "drives")
+        self.streams = asyncio.Semaphore(_STREAMS_MAX)
         self._wait_s = self._sampled_s = 0.0
         """The moving average of the waits of small reads, and the time of its last sample."""
 
@@ -72,7 +75,7 @@ class DriveReader:
         try:
             documents = await self.run(partial(bucket_documents, self.installation, name))
         except ItemError as error:
-            self.report.fail(name, b"", f"its configurations are not imported: {error}")
+            self.report.fail(name, b"", f"its configurations cannot be read: {error}")
             return DriveBucket(self, name, None)
         if "quota" in documents:
             self.report.warn(name, b"", "its quota is not imported; set it again")
@@ -148,28 +151,18 @@ class DriveBucket:
         if not self.has_configuration:
             self.is_locked, self._documents["object-lock"] = True, LOCK_ENABLED
             return version
-        reason = "it has no object lock, so the lock headers that some objects have are left out"
+        reason = "it has no object lock, so the lock headers of its objects are left out; to protect them, lock them again"
         self._reader.report.warn_once(self.name, reason)
         return version._replace(lock="")
 
     @asynccontextmanager
     async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
         def start(stored: StoredObject) -> Content:
-            if piece is None:
-                parts = map(stored.read_part, range(len(stored.part_sizes)))
-                chunks, size = iter(chain.from_iterable(parts)), version.size
-            elif piece.size is None:
-                chunks, size = (
-                    stored.read_part(piece.number - 1),
-                    stored.part_sizes[piece.number - 1],
-                )
-            else:
-                chunks, size = stored.read_range(piece.start, piece.size), piece.size
-            return Content(
-                stored.headers(has_lock=self.is_locked), size, self._stream(_take(chunks), chunks)
-            )
+            headers, (chunks, size) = stored.headers(has_lock=self.is_locked), _body(stored, piece)
+            return Content(headers, size, self._stream(_take(chunks), chunks))
 
-        yield await self._with_object(version, start)
+        async with self._reader.streams if version.size > MIB else nullcontext():
+            yield await self._with_object(version, start)
 
     async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
         def describe(stored: StoredObject) -> tuple[Mapping[str, str], int]:
@@ -227,6 +220,15 @@ def _page(states: Iterator[KeyState]) -> list[Version | Finding]:
         if len(page) >= _PAGE_SIZE:
             break
     return page
+
+
+def _body(stored: StoredObject, piece: Piece | None) -> tuple[Iterator[bytes], int]:
+    sizes = stored.part_sizes
+    if piece is None:
+        return chain.from_iterable(map(stored.read_part, range(len(sizes)))), sum(sizes)
+    if piece.size is None:
+        return stored.read_part(piece.number - 1), sizes[piece.number - 1]
+    return stored.read_range(piece.start, piece.size), piece.size
 
 
 def _take(chunks: Iterator[bytes]) -> bytes:

@@ -99,6 +99,9 @@ def test_the_old_files_are_removed_only_while_the_store_has_everything(volume, t
     assert [path.name for path in volume.iterdir()] == [STORE_NAME]
     assert command("check", volume)[0] == 0
     assert command("backup", volume, "--to", tmp_path / "backups")[0] == 0
+    shutil.rmtree(volume / STORE_NAME)
+    (volume / STORE_NAME).mkdir()
+    assert command("restore", *tmp_path.glob("backups/*Z"), "--to", volume)[0] == 0
     (volume / "made").mkdir()
     assert "MinIO" not in start(volume)
     assert inspect_store([volume / STORE_NAME])[1] == {"tmp", "empty", "made"}

@@ -114,6 +114,19 @@ def test_a_composite_checksum_is_kept_and_a_bad_header_fails_alone(s3, target, r
     assert found["ChecksumCRC32"] == base64.b64encode(crc).decode() + "-1"
 
 
+def test_what_a_copy_on_minio_leaves_behind_is_ignored(target, run, bodies, tmp_path):
+    old = ConstructedSet(tmp_path, 2, 2)
+    system = {
+        "X-Minio-Internal-Server-Side-Encryption-Context": b"e30=",
+        "x-minio-internal-crc": b" \0\x0e\0" + bytes(43),
+    }
+    old.put(f"{target}/k", BODY, user={"x-amz-object-lock-legal-hold": "ON"}, system=system)
+    old.copy_onto_itself(f"{target}/k")
+    assert "lock headers" in run(*old.drives).output
+    assert bodies() == {"k": BODY}
+    assert run(*old.drives, "--verify").code == 0
+
+
 def test_objects_and_locks_are_rescued_without_the_system_directory(s3, target, run, tmp_path):
     old = ConstructedSet(tmp_path, 2, 2)
     old.put(f"{target}/k", BODY, version=1, user={"x-amz-object-lock-legal-hold": "ON"})
