@@ -86,21 +86,28 @@ class MergeBatcher:
     It sends one request at a time, with the entries that arrived during the previous one.
     """
 
-    def __init__(self, client: S3Client, bucket: str) -> None:
-        self._client, self._bucket = client, bucket
+    def __init__(self, client: S3Client, bucket: str, size_max: int = _ENTRIES_MAX) -> None:
+        self._client, self._bucket, self._size_max = client, bucket, size_max
         self._waiting: list[_Waiting] = []
-        self._sending = asyncio.Lock()
+        self._idle = asyncio.Event()
+        self._idle.set()
 
     async def merge(self, entry: MergeEntry) -> None:
         """Return when the destination has stored the entry. Raises `OutboundError`."""
         own = _Waiting(entry)
         self._waiting.append(own)
-        async with self._sending:
-            while not own.is_sent:
-                batch = self._waiting[:_ENTRIES_MAX]
+        while not own.is_sent:
+            if not self._idle.is_set():
+                await self._idle.wait()
+                continue
+            self._idle.clear()
+            try:
+                batch = self._waiting[: self._size_max]
                 for one, error in zip(batch, await self._send(batch), strict=True):
                     one.is_sent, one.error = True, error
                 del self._waiting[: len(batch)]
+            finally:
+                self._idle.set()
         if own.error is not None:
             raise own.error
 
@@ -129,7 +136,9 @@ class Transfer:
         self._reads_drives = isinstance(context.options.source, MinioDrives)
         """Drives tell exactly which ETags are digests, return the same bytes in a retry, and serve ranges only in order."""
         self._trusts_etags = self._reads_drives or not context.options.ignore_etags
-        self._batcher = MergeBatcher(self._client, self._bucket)
+        # Reads from drives finish together. With half of them in a batch, the other half is read while it is stored.
+        half = (context.options.parallel + 1) // 2 if self._reads_drives else _ENTRIES_MAX
+        self._batcher = MergeBatcher(self._client, self._bucket, min(half, _ENTRIES_MAX))
         self._guard = RetentionGuard(context, destination, self._batcher.merge)
 
     async def predict(self, version: Version) -> None:

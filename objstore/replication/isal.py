@@ -9,8 +9,7 @@ from __future__ import annotations
 import functools
 import importlib.util
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from itertools import accumulate
+from itertools import accumulate, repeat
 from pathlib import Path
 from typing import Any, Final
 
@@ -52,19 +51,17 @@ def combine(
     ffi, library = _library()
     size = len(shards[0])
     made = [take(size) for _ in wanted]
-    with ExitStack() as stack:
+    buffers: list[Any] = []
+    try:
+        buffers.extend(map(ffi.from_buffer, repeat("unsigned char[]"), (*shards, *made)))
+        tables = _tables(scheme, sources, wanted, is_vandermonde=is_vandermonde)
+        given, taken = buffers[: len(shards)], buffers[len(shards) :]
+        library.ec_encode_data(size, scheme.k, len(wanted), tables, given, taken)
+    finally:
         # Release the buffers explicitly: Python 3.11 crashes if it collects a memoryview that is still exported, as from a
         # traceback.
-        given = [stack.enter_context(ffi.from_buffer(shard)) for shard in shards]
-        taken = [stack.enter_context(ffi.from_buffer(shard)) for shard in made]
-        library.ec_encode_data(
-            size,
-            scheme.k,
-            len(wanted),
-            _tables(scheme, sources, wanted, is_vandermonde=is_vandermonde),
-            ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in given]),
-            ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in taken]),
-        )
+        for buffer in buffers:
+            ffi.release(buffer)
     return made
 
 

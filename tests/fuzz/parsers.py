@@ -808,7 +808,7 @@ def fuzz_minio_xlmeta(data: bytes) -> None:
     repaired = data[:8] + b"\xc6" + len(body).to_bytes(4) + body + b"\xce" + checksum + inline[4:]
     for file in (data, repaired):
         with suppress(ItemError):
-            xlmeta.parse(file)
+            xlmeta.inline_offsets(file, xlmeta.parse(file))
 
 
 def fuzz_minio_records(data: bytes) -> None:

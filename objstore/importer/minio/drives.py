@@ -15,7 +15,7 @@ import msgspec
 
 from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio import xlmeta
-from objstore.importer.minio.files import File, read_small, walk
+from objstore.importer.minio.files import load, read_small, walk
 from objstore.importer.records import ItemError
 from objstore.model.startup import StartupError
 
@@ -158,8 +158,8 @@ def _inferred_format(path: Path) -> Format | None:
         if os.path.lexists(root + top + b"/" + MINIO_NAME.encode()) or rest == b"xl.meta":
             return None  # It is the parent of a drive, or a bucket.
         if rest.endswith(b"/xl.meta"):
-            with suppress(OSError, ItemError, ValueError, IndexError), File(root + name) as file:
-                entry = xlmeta.parse(file).entries[-1]
+            with suppress(OSError, ItemError, ValueError, IndexError):
+                entry = xlmeta.parse(load(root + name)).entries[-1]
                 places[len(entry.distribution), entry.distribution.index(entry.index)] += 1
     if not places:
         return None

@@ -9,16 +9,19 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import filterfalse
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 from uuid import UUID
+
+import msgspec
 
 from objstore.importer.minio import xlmeta
 from objstore.importer.minio.drives import Drive
-from objstore.importer.minio.files import ABSENT, File, Found, walk
+from objstore.importer.minio.files import ABSENT, File, Found, load, walk
 from objstore.importer.minio.layout import (
     INTERNAL,
     Finding,
@@ -33,6 +36,7 @@ from objstore.model.objects import Scheme
 
 __all__ = ["ErasureSet"]
 
+_INLINE, _FREE, _PURGE = (INTERNAL + one for one in ("inline-data", "free-version", "purgestatus"))
 _FOLDER: Final = b"__XLDIR__"
 _PART_FILE: Final = re.compile(rb"(.+)/(?:[0-9a-f-]{36}|legacy)/part\.[0-9]+", re.DOTALL)
 _WRITE: Final = attrgetter("mtime_ns", "data_dir", "k", "stored_sizes")
@@ -40,12 +44,24 @@ _WRITE: Final = attrgetter("mtime_ns", "data_dir", "k", "stored_sizes")
 _RESTORE: Final = "add any missing drive, or restore it from a backup"
 
 
-class _Copy(NamedTuple):
+class _MetaFile(msgspec.Struct):
+    content: bytes | File
+    meta: xlmeta.XlMeta
+    _offsets: dict[bytes, int] | None = None
+
+    def inline_offsets(self) -> dict[bytes, int]:
+        if self._offsets is None:
+            with suppress(OSError):
+                self._offsets = xlmeta.inline_offsets(self.content, self.meta)
+        return self._offsets or {}
+
+
+class _Copy(msgspec.Struct):
     """One drive's description of a version."""
 
     drive: Drive
     entry: xlmeta.Entry[str]
-    inline: dict[bytes, int]
+    file: _MetaFile
 
 
 class ErasureSet:
@@ -118,11 +134,12 @@ class ErasureSet:
 
     def _read(self, folder: bytes) -> tuple[dict[bytes, list[_Copy]], list[Drive], str]:
         """Return the copies by version ID, the drives whose file is intact or absent, and the error of another drive."""
-        copies, readable, cause = dict[bytes, list[_Copy]](), list[Drive](), ""
+        copies: dict[bytes, list[_Copy]] = {}
+        readable, cause = [], ""
         for drive in self.drives:
             try:
-                with File(drive.root + folder + b"xl.meta") as file:
-                    entries, inline = xlmeta.parse(file)
+                content = load(drive.root + folder + b"xl.meta")
+                file = _MetaFile(content, xlmeta.parse(content))
             except OSError as error:
                 if error.errno not in ABSENT:
                     cause = f"its xl.meta on {drive.path} cannot be read ({error.strerror})"
@@ -131,10 +148,10 @@ class ErasureSet:
                 cause = f"{error}; {_RESTORE}" if isinstance(error, DamageError) else str(error)
                 continue
             else:
-                # The newest entry comes first, and a drive has one vote.
-                for entry in {one.id: one for one in reversed(entries)}.values():
-                    if not _is_deleted(entry):
-                        copies.setdefault(entry.id, []).append(_Copy(drive, entry, inline))
+                for entry in filterfalse(_is_deleted, file.meta.entries):
+                    found = copies.setdefault(entry.id, [])
+                    if not found or found[-1].drive is not drive:  # A drive has one vote.
+                        found.append(_Copy(drive, entry, file))
             readable.append(drive)
         return copies, readable, cause
 
@@ -144,8 +161,7 @@ class ErasureSet:
         version_id = str(UUID(bytes=copies[0].entry.id)) if any(copies[0].entry.id) else NULL
         chosen = _ranked(copies, _WRITE)[0]
         share = f"only {len(chosen)} of {self.size} drives have this version"
-        holders = [copy.drive for copy in copies]
-        lacking = (drive for drive in readable if drive not in holders)
+        lacking = set(readable).difference([copy.drive for copy in copies])
         is_denied = sum(_denies(drive, folder) for drive in lacking) >= self._quorum
         if len(chosen) < self._quorum:
             leftover = f"skipped: {share}, so it was deleted or never acknowledged"
@@ -156,7 +172,7 @@ class ErasureSet:
             reason = f"{share}; it is imported, but the other drives disagree"
             yield Finding(key, reason, version_id, is_failure=False)
         # Tags and locks change in place, so a stale drive can still have a valid shard.
-        best, *others = _ranked(chosen, lambda one: frozenset((one.user or {}).items()))
+        best, *others = _ranked(chosen, attrgetter("user"))
         entry = best[0].entry
         if others and len(others[0]) == len(best):
             reason = "equally many drives have different metadata for it; leave out a stale drive"
@@ -183,27 +199,32 @@ class _Shards:
         entry = self._copies[0].entry
         scheme, data_dir = Scheme(entry.k, entry.m), str(UUID(bytes=entry.data_dir)).encode()
         path = b"%b%b/part.%d" % (self._folder, data_dir, part.number)
-        # A drive whose xl.meta is damaged can still have its part file.
-        shards = {drive.position: Shard(drive, path) for drive in self._drives}
-        for drive, own, inline in self._copies:
-            offset = inline.get(self._name) or inline.get(data_dir)
+        inline: dict[Drive, Shard] = {}
+        for copy in self._copies:
+            offsets = copy.file.inline_offsets()
+            offset = offsets.get(self._name) or offsets.get(data_dir)
             # Old releases set no flag, and an overwrite can leave the previous inline shard behind.
-            is_flagged = f"{INTERNAL}inline-data" in (own.system or ())
-            if offset and (is_flagged or not os.path.lexists(drive.root + path)):
-                shards[drive.position] = Shard(drive, self._folder + b"xl.meta", offset)
-        numbers = enumerate(entry.distribution)
-        indexed = {n - 1: shards[at] for at, n in numbers if at in shards and 0 < n <= scheme.width}
-        reader = PartReader(self._folder[:-1], scheme, indexed)
+            is_flagged = _INLINE in (copy.entry.system or ())
+            if offset and (is_flagged or not os.path.lexists(copy.drive.root + path)):
+                inline[copy.drive] = Shard(copy.drive, copy.file.content, offset)
+        numbers, width = dict(enumerate(entry.distribution)), scheme.width
+        shards = {  # A drive whose xl.meta is damaged can still have its part file.
+            numbers[drive.position] - 1: inline.get(drive) or Shard(drive, File(drive.root + path))
+            for drive in self._drives
+            if 0 < numbers.get(drive.position, 0) <= width
+        }
+        reader = PartReader(self._folder[:-1], scheme, shards)
         return reader.read(part.stored_size, entry.block_bytes, checks_hashes=checks_hashes)
 
 
-def _ranked(
-    copies: list[_Copy], state: Callable[[xlmeta.Entry[str]], Hashable]
-) -> list[list[_Copy]]:
+def _ranked(copies: list[_Copy], state: Callable[[xlmeta.Entry[str]], object]) -> list[list[_Copy]]:
     """Group copies by a state. The largest group comes first, and among equally large ones the newest."""
-    groups: dict[Hashable, list[_Copy]] = {}
-    for copy in copies:
-        groups.setdefault(state(copy.entry), []).append(copy)
+    states = [state(copy.entry) for copy in copies]
+    if states.count(states[0]) == len(states):
+        return [copies]
+    groups: dict[int, list[_Copy]] = {}
+    for copy, own in zip(copies, states, strict=True):
+        groups.setdefault(states.index(own), []).append(copy)
     return sorted(groups.values(), key=lambda group: (-len(group), -group[0].entry.mtime_ns))
 
 
@@ -224,8 +245,8 @@ def _has_only_data(folder: bytes) -> bool:
 def _is_deleted(entry: xlmeta.Entry[str]) -> bool:
     """An entry stays until MinIO has also deleted the version in a remote tier, or at a replication destination."""
     system = entry.system or {}
-    purge = system.get(f"{INTERNAL}purgestatus") or system.get("purgestatus") or b""
-    return f"{INTERNAL}free-version" in system or b"PENDING" in purge or b"FAILED" in purge
+    purge = system.get(_PURGE) or system.get("purgestatus")
+    return _FREE in system or bool(purge and (b"PENDING" in purge or b"FAILED" in purge))
 
 
 def _record(version_id: str, entry: xlmeta.Entry[str], data: _Shards | None) -> Record:

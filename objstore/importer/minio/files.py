@@ -6,49 +6,52 @@ import errno
 import os
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
-from typing import Final, Self
+from typing import Final
 
 from objstore.model.limits import MIB
 
-__all__ = ["ABSENT", "File", "Found", "read_small", "walk"]
+__all__ = ["ABSENT", "File", "Found", "load", "read_small", "walk"]
 
 ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
-_HEAD_BYTES: Final = 4096
+_HEAD_BYTES: Final = 16 * 1024
 
 
 class File:
-    """An open file whose slices are read on demand. A slice ends early at the end of the file. Raises `OSError`."""
+    """A file whose slices are read on demand. It is open only during a read. Raises `OSError`."""
 
-    __slots__ = ("_head", "_number")
+    __slots__ = ("_head", "_path")
 
-    def __init__(self, path: bytes) -> None:
-        self._number = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # It may be a named pipe.
-        self._head: bytes | None = None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        os.close(self._number)
+    def __init__(self, path: bytes, head: bytes = b"") -> None:
+        self._path, self._head = path, head
 
     def __getitem__(self, part: slice, /) -> bytes:
-        if part.stop > _HEAD_BYTES:
-            return os.pread(self._number, part.stop - part.start, part.start)
-        if self._head is None:
-            self._head = os.pread(self._number, _HEAD_BYTES, 0)
-        return self._head[part]
+        if part.stop <= len(self._head):
+            return self._head[part]
+        return _read(self._path, part.start, part.stop - part.start)
+
+
+def load(path: bytes) -> bytes | File:
+    """Return the content of a small file, or else the file. Raises `OSError`."""
+    head = _read(path, 0, _HEAD_BYTES)
+    return head if len(head) < _HEAD_BYTES else File(path, head)
 
 
 def read_small(path: bytes) -> bytes | None:
     """Return the first 4 MiB of a file, or None if it does not exist. Raises `OSError`."""
     try:
-        with File(path) as file:
-            head = file[0:_HEAD_BYTES]
-            return head if len(head) < _HEAD_BYTES else file[0 : 4 * MIB]
+        return load(path)[0 : 4 * MIB]
     except OSError as error:
         if error.errno in ABSENT:
             return None
         raise
+
+
+def _read(path: bytes, offset: int, size: int) -> bytes:
+    number = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # It may be a named pipe.
+    try:
+        return os.pread(number, size, offset)
+    finally:
+        os.close(number)
 
 
 class Found(Enum):

@@ -100,8 +100,7 @@ class _Ranges:
         start = sum(one.stored_size for one in self._parts[: self._parts.index(part)])
         end = start + part.stored_size
         try:
-            with File(self._path) as file:
-                for offset in range(start, end, MIB):
-                    yield file[offset : min(offset + MIB, end)]
+            for offset in range(start, end, MIB):
+                yield File(self._path)[offset : min(offset + MIB, end)]
         except OSError as error:
             raise ItemError(f"it cannot be read ({error.strerror})") from error

@@ -7,7 +7,9 @@ any damage that the parity can repair. It computes hashes only to locate it. The
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from objstore.importer.minio.drives import Drive
 from objstore.importer.minio.files import File
@@ -24,16 +26,16 @@ _Blocks = dict[int, memoryview]
 """One block of several shards, each after its hash, by shard index."""
 
 
-class Shard(NamedTuple):
-    """The place of a shard. `path` is relative to the drive."""
+class Shard(msgspec.Struct):
+    """The place of a shard."""
 
     drive: Drive
-    path: bytes
+    file: bytes | File
     offset: int = 0
 
 
 class PartReader:
-    """Reads a part once, and counts missing and damaged shards on their drives. It keeps no file open between blocks."""
+    """Reads a part once, and counts missing and damaged shards on their drives."""
 
     def __init__(self, name: bytes, scheme: Scheme, shards: Mapping[int, Shard]) -> None:
         self._name, self._scheme, self._shards = name, scheme, shards
@@ -58,12 +60,11 @@ class PartReader:
 
     def _load(self, offset: int, size: int) -> _Blocks:
         blocks = {}
-        for index, (drive, path, start) in sorted(self._shards.items()):
+        for index, shard in sorted(self._shards.items()):
             try:
-                with File(drive.root + path) as file:
-                    block = file[start + offset : start + offset + size]
+                block = shard.file[shard.offset + offset : shard.offset + offset + size]
             except OSError as error:
-                block, self._cause = b"", f" ({drive.path}: {error.strerror})"
+                block, self._cause = b"", f" ({shard.drive.path}: {error.strerror})"
             if len(block) == size:
                 blocks[index] = memoryview(block)
             else:

@@ -92,6 +92,7 @@ class DriveReader:
         For a small read, the thread costs more than the read, because each system call hands over the GIL. So small reads run
         on the event loop, unless the drives make them wait.
         """
+        await asyncio.sleep(0)  # A request that is ready goes out first.
         started_s = self._clock.monotonic_s()
         if started_s > self._checked_s + 1:
             self._require_unchanged()
@@ -102,7 +103,6 @@ class DriveReader:
             self._sampled_s = self._clock.monotonic_s()
             waited_s = self._sampled_s - started_s - (time.thread_time() - cpu_s)
             self._wait_s += (waited_s - self._wait_s) / 32
-            await asyncio.sleep(0)
             return result
         call = ThreadCall(work)
         self._threads.submit(call)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Annotated, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Annotated, Final, Generic, Protocol, TypeVar
 
 import msgspec
 import xxhash
@@ -11,7 +11,7 @@ import xxhash
 from objstore.importer.records import DamageError, ItemError
 from objstore.model.limits import MIB
 
-__all__ = ["LEGACY", "START_MINIO", "Entry", "XlMeta", "parse"]
+__all__ = ["LEGACY", "START_MINIO", "Entry", "XlMeta", "inline_offsets", "parse"]
 
 START_MINIO: Final = "start MinIO on the drives, and import it from MinIO's URL"
 LEGACY: Final = f"it has the format of MinIO releases before July 2020; {START_MINIO}"
@@ -73,13 +73,14 @@ class _Versions(msgspec.Struct, rename="pascal"):
     versions: list[msgspec.Raw]
 
 
-class XlMeta(NamedTuple):
-    """The versions in a file, and the offsets of their inline shards by name."""
+class XlMeta(msgspec.Struct):
+    """The versions in a file, and the offset of its inline data."""
 
     entries: list[Entry[str]]
-    inline: dict[bytes, int]
+    inline_at: int
 
 
+_decode_array: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_version: Final = msgspec.msgpack.Decoder(_Version[str]).decode
 
 
@@ -87,7 +88,7 @@ def parse(file: Sliceable) -> XlMeta:
     """Raises `DamageError`, or `ItemError` for an unknown format. It does not read inline data."""
     try:
         versions, end = _split(file)
-        return XlMeta([_entry(one) for one in versions], _inline(file, end, len(versions)))
+        return XlMeta(list(map(_entry, versions)), end)
     except (ValueError, IndexError, RecursionError, msgspec.DecodeError) as error:
         raise DamageError(f"its xl.meta is damaged ({str(error)[:100]})") from error
 
@@ -116,7 +117,7 @@ def _split(file: Sliceable) -> tuple[list[bytes] | list[msgspec.Raw], int]:
     if body[1] > 3 or count > _VERSIONS_MAX:
         raise ItemError(f"its xl.meta has an unknown version or too many entries; {START_MINIO}")
     array = b"\xdd" + (2 * count).to_bytes(4) + body[start:]
-    return msgspec.msgpack.decode(array, type=list[bytes])[1::2], end
+    return _decode_array(array)[1::2], end
 
 
 def _entry(data: bytes | msgspec.Raw) -> Entry[str]:
@@ -143,12 +144,14 @@ def _text(encoded: bytes) -> str:
     return encoded[_number(encoded, 0)[1] :].decode(errors="surrogateescape")
 
 
-def _inline(file: Sliceable, at: int, versions: int) -> dict[bytes, int]:
-    """This section has no checksum. Shards that cannot be located count as missing."""
+def inline_offsets(file: Sliceable, meta: XlMeta) -> dict[bytes, int]:
+    """Return the offsets of the inline shards by name. This section has no checksum, and damage makes shards missing."""
     offsets = {}
     with suppress(IndexError):
-        count, at = _number(file, at + 1)
-        for _ in range(min(count, versions + 1000)):  # Shards of deleted versions can remain.
+        count, at = _number(file, meta.inline_at + 1)
+        for _ in range(
+            min(count, len(meta.entries) + 1000)
+        ):  # Shards of deleted versions can remain.
             length, at = _number(file, at)
             name = file[at : at + min(length, 36)]
             size, at = _number(file, at + length)
