@@ -12,6 +12,7 @@ from objstore.importer.bucket_settings import may_replicate_deletions
 from objstore.importer.context import Context
 from objstore.importer.history import KeyView, history_id, view_of
 from objstore.importer.listing import INVALID_ENTRY
+from objstore.importer.options import MinioDrives
 from objstore.importer.plan import OVERWRITE_HINT, Action, Step, plan_key
 from objstore.importer.records import NULL, Claim, Difference, ItemError, Source, Version
 from objstore.importer.remote import RemoteBucket
@@ -127,6 +128,10 @@ class KeyImport:
 
     async def _verify(self, pair: Pair) -> None:
         found, _ = await self._compare(pair)
+        # Drives do not list what they cannot read, and its copy may be the last one.
+        is_unlisted = found == ["extra"] and isinstance(self._options.source, MinioDrives)
+        if is_unlisted and not await self._buckets.source.is_deleted(pair.version):
+            raise ItemError("the original cannot be read; keep the copy")
         if found:
             if pair.copy and self._claims and found != ["unverified"]:
                 self._journal.add_suspect(self._name, self._key)

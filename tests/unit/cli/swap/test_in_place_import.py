@@ -159,6 +159,16 @@ def test_a_volume_without_the_system_directory_is_not_taken_for_ordinary_files(t
     assert "objstore-node import" in str(check(settings_of(tmp_path)))
 
 
+@pytest.mark.system
+def test_a_store_that_fills_up_cannot_be_accepted_as_a_failure(volume, monkeypatch):
+    monkeypatch.setattr("objstore.cli.swap.importing.require_space", lambda *_: None)
+    (volume / "empty").rmdir()
+    reserve = str(shutil.disk_usage(volume).total)
+    with pytest.raises(StartupError, match=r"did not finish: .*507"):
+        start(volume, import_minio_accept_failures="true", reserve_bytes=reserve)
+    assert "INCOMPLETE" not in start(volume, import_minio_accept_failures="true")
+
+
 def test_nothing_is_written_without_enough_space(volume):
     os.truncate(volume / "tmp/a/b", shutil.disk_usage(volume).total)
     with pytest.raises(StartupError, match="not enough free space"):

@@ -150,6 +150,7 @@ def test_damage_after_an_import_deletes_no_copy(target, run, bodies, tmp_path):
         shutil.rmtree(drive / target / "deleted")
     for drive in old.drives[1:]:
         shutil.rmtree(drive / target / "minority")
+    assert run(*old.drives, "--verify").summary["differences"] == {"extra": 1, "unverified": 3}
     assert run(old.drives[3], *journal, "--overwrite").code == 1
     assert bodies() == dict.fromkeys(keys, BODY)
     assert run(*old.drives, *journal, "--overwrite").code == 1
