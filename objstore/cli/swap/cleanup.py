@@ -12,8 +12,6 @@ from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, expand_ranges, json_option
 from objstore.cli.output import echo_response, format_size, suggest
-from objstore.cli.swap import old_files
-from objstore.cli.swap.record import ImportRecord, inspect_store, report_file
 from objstore.config.volumes import (
     REMOVING_NAME,
     STORE_NAME,
@@ -22,7 +20,6 @@ from objstore.config.volumes import (
     volume_of,
 )
 from objstore.importer.minio.activity import activity_stamp, require_stopped
-from objstore.integrity.store_check import check_store
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -50,11 +47,13 @@ _BY_HAND: Final = (
 @yes_option
 @json_option
 def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) -> int:
+    from objstore.cli.swap import old_files  # noqa: PLC0415 - `--help` does not need the storage layer
+
     directories = store_directories([*dict.fromkeys(expand_ranges(volumes))])
     volumes, files, size = tuple(map(volume_of, directories)), 0, 0
     try:
         before, whole = activity_stamp(volumes), [*filter(has_minio_data, volumes)]
-        buckets = _require_imported(directories, whole).buckets
+        buckets = _require_imported(directories, whole)
         drives = [v for v in volumes if v in whole or (v / REMOVING_NAME).exists()]
         for entry in (one for drive in drives for one in old_files.minio_files(drive, buckets)):
             files, size = files + 1, size + entry.stat().st_size
@@ -83,8 +82,12 @@ def _require_idle(volumes: Sequence[Path], stamp: object) -> None:
         raise StartupError("MinIO is using the volumes", next_step="stop MinIO")
 
 
-def _require_imported(directories: Sequence[Path], drives: Sequence[Path]) -> ImportRecord:
-    """Raise `StartupError` unless an intact store has received everything on these drives of MinIO."""
+def _require_imported(directories: Sequence[Path], drives: Sequence[Path]) -> Sequence[str]:
+    """Return MinIO's buckets. Raises `StartupError` unless an intact store has received everything on these drives."""
+    from objstore.cli.swap import old_files  # noqa: PLC0415 - `--help` needs none of these
+    from objstore.cli.swap.record import inspect_store, report_file  # noqa: PLC0415 - see above
+    from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see above
+
     require_stopped(drives)
     record, _ = inspect_store(directories)
     if record is None or not record.finished_at:
@@ -105,4 +108,4 @@ def _require_imported(directories: Sequence[Path], drives: Sequence[Path]) -> Im
             "the store is damaged, or not all of its volumes are named",
             next_step=f"for details, run: {suggest('check', *map(volume_of, directories))}",
         )
-    return record
+    return record.buckets

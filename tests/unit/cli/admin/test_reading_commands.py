@@ -52,7 +52,14 @@ NODE = (
 )
 OTHER_READING = ["check {dirs}", "backup --to {to} {dirs}", "healthcheck --timeout 1s"]
 """The reading commands that are no admin commands."""
-NOT_READING = {"serve", "server", "minio server", "restore", "cluster control-store load"}
+NOT_READING = {
+    "serve",
+    "server",
+    "minio server",
+    "restore",
+    "cleanup-minio",
+    "cluster control-store load",
+}
 NO_DIRECTORIES = {"bench", "capacity", "cluster secret", "import", "install-minio", "version"}
 """Commands that are given no store's directories. Neither are those that call a node's peer port."""
 ENDLESS = ("watch", "top")
