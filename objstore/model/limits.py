@@ -1,6 +1,6 @@
 """Fixed limits of the store, each with its unit and its reason.
 
-Values that S3 or a storage format fixes are constants here. Values that an operator may tune are settings (`config/settings.py`).
+Values that S3 or a storage format fixes are constants here. Values that an operator may tune are settings (`config/settings/`).
 """
 
 from __future__ import annotations
