@@ -11,8 +11,8 @@ from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed, staged
 from objstore.metadata.sqlite.partition_rows import PartitionScan
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.row_changes import RowChanges
-from objstore.metadata.sqlite.state import InlineIds
 from tests.cost.filled_store import HOT, PARTITION, FilledStore
 from tests.cost.meter import Meter
 

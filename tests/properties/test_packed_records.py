@@ -13,8 +13,8 @@ from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PACKED_TABLES, PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import read_slices
 from objstore.metadata.sqlite.reference_walk import read_references
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
-from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
     ApplySettings,

@@ -16,7 +16,7 @@ from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import Slice, verify
 from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.state_machine.bucket_partitions import versioning_rank
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.names import BucketId, PartitionId

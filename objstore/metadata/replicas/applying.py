@@ -21,7 +21,7 @@ from objstore.metadata.replicas.partition import (
 )
 from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, check
 from objstore.model.instant import Instant

@@ -27,7 +27,7 @@ from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed, staged
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.partition_rows import Removal, SliceDigest
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.errors import InvariantError
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId

@@ -81,7 +81,7 @@ from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.settled import SettledReplicas
 from objstore.metadata.replicas.transaction import Transaction
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.errors import DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId

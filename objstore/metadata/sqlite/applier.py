@@ -15,7 +15,8 @@ import xxhash
 
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.results import OpResults
-from objstore.metadata.sqlite.state import InlineIds, SqlState
+from objstore.metadata.sqlite.row_buffer import InlineIds
+from objstore.metadata.sqlite.state import SqlState
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import Command, CommandResult, DeleteKey, PutVersion
 from objstore.metadata.state_machine.records import Outcome, Refused

@@ -26,7 +26,7 @@ from objstore.metadata.sqlite.partition_tables import (
     Table,
     present,
 )
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.names import PartitionId
 from objstore.sqlite.format import extend
 

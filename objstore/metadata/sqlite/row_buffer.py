@@ -22,12 +22,26 @@ from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.packed_records import RecordPacker
 from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 
-__all__ = ["RowBuffer", "run_rows"]
+__all__ = ["InlineIds", "RowBuffer", "run_rows"]
 
 _RowKey = tuple[int, bytes]
 """The primary key of a row in the table `objects`: the row ID of the bucket partition, and the object key."""
 _UNREAD: Final = object()
 _T = TypeVar("_T")
+
+
+class InlineIds:
+    """Allocates row IDs for inline data. The IDs ascend across the whole catalog file, so inserts always append to the B-tree."""
+
+    __slots__ = ("last",)
+
+    def __init__(self, connection: apsw.Connection) -> None:
+        self.last: int = connection.execute(sql.MAX_INLINE).get
+
+    def next(self) -> int:
+        """Return a new row ID for inline data. IDs that a rolled-back transaction allocated are not reused."""
+        self.last += 1
+        return self.last
 
 
 class RowBuffer:

@@ -26,7 +26,7 @@ from objstore.metadata.sqlite.file import (
     TOMBSTONES_FORMAT,
 )
 from objstore.metadata.sqlite.packed_records import PackingPermit, RecordPacker
-from objstore.metadata.sqlite.row_buffer import RowBuffer
+from objstore.metadata.sqlite.row_buffer import InlineIds, RowBuffer
 from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
 from objstore.metadata.state_machine.charges import load_charges
 from objstore.metadata.state_machine.objects import has_lost_shards
@@ -57,24 +57,10 @@ from objstore.model.objects import Extent, ExtentBody, Upload
 from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.sqlite.format import extend, format_of
 
-__all__ = ["InlineIds", "SqlState"]
+__all__ = ["SqlState"]
 
 FORGET_ROWS_MAX: Final = 100
 _ABOVE_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
-
-
-class InlineIds:
-    """Allocates row IDs for inline data. The IDs ascend across the whole catalog file, so inserts always append to the B-tree."""
-
-    __slots__ = ("last",)
-
-    def __init__(self, connection: apsw.Connection) -> None:
-        self.last: int = connection.execute(sql.MAX_INLINE).get
-
-    def next(self) -> int:
-        """Return a new row ID for inline data. IDs that a rolled-back transaction allocated are not reused."""
-        self.last += 1
-        return self.last
 
 
 class SqlState:

@@ -18,7 +18,7 @@ import apsw
 
 from objstore.metadata.sqlite.applier import COMMAND_FAULTS, REJECTIONS, Answer, Applier
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import InvariantError, ObjstoreError, StorageFull
 from objstore.model.names import PartitionId

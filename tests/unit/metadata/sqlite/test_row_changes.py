@@ -14,8 +14,8 @@ from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage
 from objstore.metadata.sqlite.partition_rows import PartitionScan, read_slices
 from objstore.metadata.sqlite.partition_tables import OF_BUCKET, OF_PARTITION, present
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.row_changes import RowChanges
-from objstore.metadata.sqlite.state import InlineIds
 from objstore.sqlite.format import extend, format_of
 
 PARTITION, OTHER, COPY = 7, 8, ("source", 1)

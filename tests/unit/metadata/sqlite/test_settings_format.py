@@ -14,8 +14,9 @@ from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.partition_rows import read_slices
+from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.schema import METADATA
-from objstore.metadata.sqlite.state import InlineIds, SqlState
+from objstore.metadata.sqlite.state import SqlState
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
     AdvanceLog,
