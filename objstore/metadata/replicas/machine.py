@@ -23,25 +23,17 @@ Three optimizations go beyond the contract and are safe:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
-from zlib import crc32
 
 import apsw
 
-from objstore.consensus import (
-    Epoch,
-    Message,
-    PartitionLog,
-    Ready,
-    ReplicaId,
-    ReplicaImage,
-    Role,
-)
+from objstore.consensus import Epoch, Message, PartitionLog, Ready, ReplicaId, ReplicaImage, Role
 from objstore.consensus.messages import AppendRequest, InstallImage
 from objstore.consensus.positions import LogPosition
 from objstore.consensus.progress import IMAGE
 from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
+from objstore.metadata.replicas.backlog import ApplyBacklog
 from objstore.metadata.replicas.events import (
     Bootstrap,
     CannotLead,
@@ -90,16 +82,7 @@ from objstore.sqlite.file import FullErrorTranslator
 __all__ = ["ReplicaMachine"]
 
 _DIVERGED: Final = "its state differs from that of another replica"
-BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
-BEHIND_PARTITIONS: Final = 64
-"""The maximum number of partitions in one catalog file that may have a backlog of committed but unapplied log entries.
-
-Followers normally delay applying entries, so that they can batch them. Above this limit, or if the backlogs total more than
-`BEHIND_BYTES_MAX`, the oldest backlogs are applied. Both limits bound memory use and failover time.
-"""
 READERS_MS: Final = 2_000
-CATCH_UP_BYTES: Final = 256 * 1024
-"""The size up to which the backlogs of several partitions share a transaction."""
 
 
 class ReplicaMachine:
@@ -132,17 +115,9 @@ class ReplicaMachine:
         self._bootstraps: list[Bootstrap] = []
         self._staging: list[Stage] = []
         self._readies: list[tuple[PartitionReplica, Ready]] = []
-        self._lagging: dict[PartitionId, PartitionReplica] = {}
-        self._behind_bytes = 0
+        self.backlog = ApplyBacklog(replica)
         self._unannounced: dict[PartitionId, PartitionReplica] = {}
         """The leader replicas whose commit index has advanced. They send it to their followers when the writer is next idle."""
-        self._applying: dict[PartitionId, PartitionReplica] = {}
-        """The replicas that will apply their committed log entries in the next transaction."""
-        self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """A multiplier from 1 to 2 for the backlog size at which a follower applies its committed log entries.
-
-        It differs per drive, so that the followers of a partition do not all pause to apply entries at the same time.
-        """
         self.read_at = Instant(0)
         self.first_followers: Callable[..., Sequence[ReplicaId]] = lambda _partition, _voters: ()
         self.clock: Clock | None = None
@@ -206,16 +181,16 @@ class ReplicaMachine:
     @property
     def is_behind(self) -> bool:
         """Whether any replica has committed entries that it has not applied yet."""
-        return bool(self._lagging)
+        return bool(self.backlog.lagging)
 
     @property
     def has_idle_work(self) -> bool:
         """Whether a replica has committed log entries left to apply, or a leader has yet to send its new commit index."""
-        return bool(self._lagging or self._unannounced)
+        return bool(self.backlog.lagging or self._unannounced)
 
     def has_readers(self, now: Instant) -> bool:
         """Return whether idle work helps reads: a leader has served one lately, or a settled follower has a backlog."""
-        return now < self.read_at + READERS_MS or any(map(self.settled.get, self._lagging))
+        return now < self.read_at + READERS_MS or any(map(self.settled.get, self.backlog.lagging))
 
     # --- one round
 
@@ -228,29 +203,12 @@ class ReplicaMachine:
         if not self._readies:
             self._propose(now)
             self._collect()
-        self._choose_to_apply()
-        if not (self._readies or self._bootstraps or self._staging or self._applying):
+        self.backlog.choose_due(self._readies)
+        if not (self._readies or self._bootstraps or self._staging or self.backlog.applying):
             return False
         self._commit(now)
         self._finish(now)
         return True
-
-    def catch_up(self, partition: PartitionId | None = None) -> None:
-        """Make the next transaction apply a partition's committed but unapplied log entries.
-
-        If `partition` is None, choose the oldest backlogs.
-        """
-        if partition is None:
-            self._catch_up(self._lagging.values())
-        elif partition in self._lagging:
-            self._applying[partition] = self._lagging[partition]
-
-    def _catch_up(self, replicas: Iterable[PartitionReplica]) -> None:
-        left_bytes = CATCH_UP_BYTES
-        for replica in replicas:
-            self._applying[replica.partition] = replica
-            if (left_bytes := left_bytes - replica.behind_bytes) <= 0:
-                return
 
     def use_idle_time(self, now: Instant, *, is_long: bool) -> None:
         """Do deferred work: leaders send their commit index, and the oldest backlogs are scheduled to be applied.
@@ -259,13 +217,15 @@ class ReplicaMachine:
         Without reads, a short pause serves only the followers that have learned so. Otherwise each would set off further leaders.
         """
         if not (is_long or now < self.read_at + READERS_MS):
-            self._catch_up(one for p, one in self._lagging.items() if self.settled.get(p))
+            self.backlog.choose_first(
+                one for p, one in self.backlog.lagging.items() if self.settled.get(p)
+            )
             return
         leaders, self._unannounced = self._unannounced, {}
         for replica in leaders.values():
             replica.log.send_commit_index(now)
             self._mark_dirty(replica)
-        self.catch_up()
+        self.backlog.catch_up()
 
     def clean_up(self, now: Instant) -> None:
         """Delete one batch of obsolete log entries, and do one step of `ImageInstaller`. Raises the same errors as `work`."""
@@ -325,27 +285,12 @@ class ReplicaMachine:
             else:
                 if ready.must_persist:
                     self.settled.withdraw(partition)
-                self._record_ready(replica, ready)
+                self.backlog.record_ready(replica, ready)
                 self._readies.append((replica, ready))
                 if ready.may_send_appends_early:
                     for message in ready.messages:
                         if isinstance(message, AppendRequest):
                             self._outlet.send(partition, message)
-
-    def _choose_to_apply(self) -> None:
-        """Select the replicas that apply their committed log entries in the next transaction.
-
-        A follower waits until its backlog is large. A leader applies at once, as does a replica that must send a replica image.
-        """
-        if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
-            self.catch_up()
-        for replica, ready in self._readies:
-            if replica.behind and (
-                replica.log.role is not Role.FOLLOWER
-                or ready.images_wanted
-                or replica.is_far_behind(self._backlog_scale)
-            ):
-                self._applying[replica.partition] = replica
 
     def _commit(self, now: Instant) -> None:
         """Persist and apply the pending work of all partition logs in one transaction.
@@ -372,9 +317,9 @@ class ReplicaMachine:
 
     def _attempt(self, now: Instant) -> None:
         is_synced = bool(self._bootstraps) or any(ready.must_persist for _, ready in self._readies)
-        if not (is_synced or self._staging or self._applying):
+        if not (is_synced or self._staging or self.backlog.applying):
             return
-        has_other_writes = bool(self._bootstraps or self._staging or self._applying)
+        has_other_writes = bool(self._bootstraps or self._staging or self.backlog.applying)
         is_one = not has_other_writes and is_one_statement([ready for _, ready in self._readies])
         self._transaction.begin(is_synced=is_synced, is_one_statement=is_one)
         for found in self._bootstraps:
@@ -384,7 +329,7 @@ class ReplicaMachine:
                 self.installer.install(replica.partition, ready.image)
                 replica.applier = None
         self._log.persist_all((replica.partition, ready) for replica, ready in self._readies)
-        for replica in self._applying.values():
+        for replica in self.backlog.applying.values():
             self._applier.apply(replica)
             if replica.is_compaction_due:
                 self.history.compact(replica, now)
@@ -401,14 +346,14 @@ class ReplicaMachine:
     def _finish(self, now: Instant) -> None:
         """Deliver command results, send consensus messages and advance the partition logs. Runs after the COMMIT."""
         readies, self._readies = self._readies, []
-        applied, self._applying = self._applying, {}
+        applied, self.backlog.applying = self.backlog.applying, {}
         bootstraps, self._bootstraps = self._bootstraps, []
         staging, self._staging = self._staging, []
         results, self._applier.results = self._applier.results, []
         for ticket, answer in results:
             self._outlet.answer(ticket, answer)
         for replica in applied.values():
-            self._record_applied(replica)
+            self.backlog.record_applied(replica)
         for found in bootstraps:
             found.done()
         for stage in staging:
@@ -421,20 +366,6 @@ class ReplicaMachine:
         for replica, _ in readies:
             if replica.log.is_diverged:
                 self._stop_replica(replica.partition, _DIVERGED)
-
-    def _record_ready(self, replica: PartitionReplica, ready: Ready) -> None:
-        before_bytes = replica.behind_bytes
-        replica.note(ready)
-        self._behind_bytes += replica.behind_bytes - before_bytes
-        if replica.behind:
-            self._lagging[replica.partition] = replica
-        else:
-            self._lagging.pop(replica.partition, None)
-
-    def _record_applied(self, replica: PartitionReplica) -> None:
-        self._behind_bytes -= replica.behind_bytes
-        replica.note_applied()
-        self._lagging.pop(replica.partition, None)
 
     def _finish_ready(self, replica: PartitionReplica, ready: Ready, now: Instant) -> None:
         partition, log = replica.partition, replica.log
@@ -627,9 +558,7 @@ class ReplicaMachine:
         self._deadlines.pop(partition, None)
         replica = self._replicas.pop(partition, None)
         self._readies = [item for item in self._readies if item[0].partition != partition]
-        lagging = self._lagging.pop(partition, None)
-        self._behind_bytes -= 0 if lagging is None else lagging.behind_bytes
-        self._applying.pop(partition, None)
+        self.backlog.forget(partition)
         if replica is not None:
             self._drop_pending(replica)
 

@@ -17,22 +17,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from itertools import takewhile
 from math import inf
 from pathlib import Path
-from queue import Empty, SimpleQueue
+from queue import Empty
 from time import monotonic, perf_counter, sleep
-from typing import Final, TypeVar, cast
+from typing import Final, TypeVar
 
 import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, ReplicaImage
 from objstore.consensus.positions import LogPosition
-from objstore.metadata.batching import CommitBatching
-from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.replicas.events import (
     Bootstrap,
     Event,
@@ -47,6 +43,7 @@ from objstore.metadata.replicas.events import (
 from objstore.metadata.replicas.image_sender import ImageSender
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.replicas.queues import EventQueue, PendingCommands
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
@@ -55,7 +52,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_changes import RowChanges
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import Command, CommandResult
-from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
+from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
@@ -69,12 +66,6 @@ __all__ = ["ReplicaStore"]
 
 T = TypeVar("T")
 
-BATCH_COMMANDS_MAX: Final = 512
-BATCH_BYTES_MAX: Final = 8 * MIB
-QUEUE_COMMANDS_MAX: Final = 8_192
-QUEUE_BYTES_MAX: Final = 64 * MIB
-EVENTS_MAX: Final = 2_048
-"""The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
 """How long the writer thread must be idle before it does deferred work, if reads are waiting for that (`has_readers`).
 
@@ -89,8 +80,6 @@ CLEANUP_S: Final = 0.1
 """How often a writer thread that is never idle does one step of cleanup."""
 COPY_WAL_BYTES: Final = 64 * MIB
 """The size of the WAL from which image transfers wait for each other between their rounds, so that it can be reset."""
-
-_Future = asyncio.Future[CommandResult]
 
 
 class ReplicaStore:
@@ -142,18 +131,10 @@ class ReplicaStore:
         self.copies = ImageSender(
             self, transport, RowChanges(self._connection), self._machine.history.image_indexes
         )
-        self._queue: SimpleQueue[Event | None] = SimpleQueue()
-        self._held: deque[Event] = deque()
+        self._queue = EventQueue()
         self._deferred: list[Event] = []
         """The events that were set aside while the drive was full. The writer thread processes them before the queued events."""
-        self._batch_lock = threading.Lock()
-        """The lock that keeps the writer thread from draining the queue while a batch of commands is only partly queued."""
-        self._waiting: dict[_Future, tuple[Proposal, float]] = {}
-        """The submitted commands that have no result yet, each with its submission time, oldest first."""
-        self._queued_bytes = 0
-        self._proposals: list[Proposal] = []
-        """The batch of commands that has not been queued for the writer thread yet."""
-        self._batching = CommitBatching(self._queue_batch)
+        self._commands = PendingCommands(replica, self.stats, self._queue)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
@@ -235,8 +216,8 @@ class ReplicaStore:
         """Process queued events, truncate the WAL and close the catalog file. Waits up to 5 seconds for the writer thread."""
         self._is_closing = True
         self._transport.leave(self.replica)
-        self.release()
-        self._queue_batch()
+        self._queue.release()
+        self._commands.queue_batch()
         self._queue.put(None)
         if self._thread.is_alive():
             await asyncio.to_thread(self._thread.join, 5.0)
@@ -253,7 +234,7 @@ class ReplicaStore:
         self.reader.close()
         self.fail_waiting()
 
-    def submit(self, partition: PartitionId, command: Command) -> _Future:
+    def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
         """Queue a command. The future gets its result or error when the command is committed and applied on this replica."""
         if partition in self.stuck:
             raise StorageFull("the catalog's drives are full")
@@ -261,29 +242,7 @@ class ReplicaStore:
             raise DriveUnavailable("the catalog is out of service", drive=self.replica)
         if partition in self.at_reserve and command.needs_space:
             raise StorageFull("the catalog's drives have reached their free-space reserve")
-        weight = command.weight_bytes()
-        if (
-            len(self._waiting) >= QUEUE_COMMANDS_MAX
-            or self._queued_bytes + weight > QUEUE_BYTES_MAX
-        ):
-            self.stats.slow_downs += 1
-            raise SlowDown
-        future: _Future = self._loop.create_future()
-        proposal = Proposal(partition, command, future, weight)
-        self._waiting[future] = (proposal, monotonic())
-        self._queued_bytes += weight
-        self.stats.queue_depth = len(self._waiting)
-        self._proposals.append(proposal)
-        self._batching.schedule(len(self._proposals))
-        return future
-
-    def _queue_batch(self) -> None:
-        """Pass the collected commands to the writer thread, which turns them into one log entry per partition."""
-        proposals, self._proposals = self._proposals, []
-        self._batching.note_started()
-        with self._batch_lock:
-            for proposal in proposals:
-                self._queue.put(proposal)
+        return self._commands.add(partition, command, self._loop)
 
     async def bootstrap(self, memberships: dict[PartitionId, Membership]) -> None:
         """Create the initial replicas of partitions with these memberships, and wait until they are durable."""
@@ -353,52 +312,20 @@ class ReplicaStore:
             raise StorageFull("the drive of a catalog replica is full", drive=self.replica)
 
     def post(self, event: Event) -> None:
-        self.release()
+        self._queue.release()
         self._queue.put(event)
 
     def hold(self, event: Event) -> None:
-        self._held.append(event)
+        self._queue.held.append(event)
 
     def release(self) -> None:
-        """Queue the held events. Each is removed only afterwards, so that `post` on another thread cannot overtake it."""
-        if self._held:
-            with self._batch_lock:
-                while self._held:
-                    self._queue.put(self._held[0])
-                    self._held.popleft()
+        self._queue.release()
 
     def fail_waiting(self, *, since: float = inf) -> None:
-        """Fail the pending commands that were submitted at or before the time `since`, by default all of them.
-
-        The error says that the outcome is unknown, so that the callers retry.
-        """
-        late = list(takewhile(lambda item: item[1][1] <= since, self._waiting.items()))
-        for future, _ in late:
-            self._resolve(future, DriveUnavailable("the outcome is unknown", drive=self.replica))
-
-    def _resolve(self, future: _Future, answer: Answer) -> None:
-        if waiting := self._waiting.pop(future, None):
-            self._queued_bytes -= waiting[0].weight_bytes
-        self.stats.queue_depth = len(self._waiting)
-        if future.done():
-            return
-        if isinstance(answer, ObjstoreError):
-            self.stats.refused += 1
-            future.set_exception(answer)
-        else:
-            future.set_result(answer)
+        self._commands.fail_waiting(since=since)
 
     def _deliver(self, results: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
-        if results:
-            # Commands that still wait for a quorum count too. Otherwise small batches would keep the next ones small.
-            self._batching.note_committed(len(results), max(0, len(self._waiting) - len(results)))
-            if self._proposals:
-                self._batching.schedule(len(self._proposals))
-            waiting = cast("Mapping[object, tuple[Proposal, float]]", self._waiting)
-            signal_commits([waiting[ticket][0] for ticket, _ in results if ticket in waiting])
-        for ticket, answer in results:
-            if isinstance(ticket, asyncio.Future):
-                self._resolve(ticket, answer)
+        self._commands.deliver(results)
         if reports:
             self._on_report(self, reports)
         if self._failure is not None or self.is_full:
@@ -429,7 +356,7 @@ class ReplicaStore:
         return self._machine.log_of(partition)
 
     def image_point(self, partition: PartitionId) -> ReplicaImage | None:
-        self._machine.catch_up(partition)
+        self._machine.backlog.catch_up(partition)
         self._work(_now())
         return self._machine.image_point(partition)
 
@@ -492,7 +419,7 @@ class ReplicaStore:
         """Apply all committed log entries before closing, to speed up the next start. Give up if the drive is full."""
         with contextlib.suppress(apsw.FullError):
             while self._machine.is_behind:
-                self._machine.catch_up()
+                self._machine.backlog.catch_up()
                 self._machine.work(_now())
 
     def _work(self, now: Instant) -> None:
@@ -559,27 +486,8 @@ class ReplicaStore:
         events = self._deferred or self._wait()
         self._deferred = []
         if events is not None:
-            self.release()
-            with self._batch_lock:
-                self._drain_into(events)
+            self._queue.fill_batch(events)
         return events
-
-    def _drain_into(self, events: list[Event]) -> None:
-        commands = weight = 0
-        while (
-            len(events) < EVENTS_MAX and commands < BATCH_COMMANDS_MAX and weight < BATCH_BYTES_MAX
-        ):
-            try:
-                event = self._queue.get_nowait()
-            except Empty:
-                break
-            if event is None:
-                self._queue.put(None)
-                break
-            if isinstance(event, Proposal):
-                commands += 1
-                weight += event.weight_bytes
-            events.append(event)
 
     def _wait(self) -> list[Event] | None:
         """Wait for the next event, and run maintenance while idle.

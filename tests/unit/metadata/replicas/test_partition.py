@@ -68,7 +68,7 @@ class Follower:
 
     def catch_up(self):
         while self.machine.is_behind:
-            self.machine.catch_up()
+            self.machine.backlog.catch_up()
             self.work()
 
     def value(self, sql):

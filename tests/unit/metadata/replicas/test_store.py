@@ -164,7 +164,7 @@ def test_commands_of_one_event_loop_iteration_form_one_log_entry(tmp_path):
 
     async def scenario(group, client):
         store = group.keeper.at(PARTITION)
-        store._proposals = YieldingList()
+        store._commands._proposals = YieldingList()
         log = store._machine.replicas()[PARTITION]
         before = log.commit_index
         await asyncio.gather(*(client.put(b"%d" % number, b"x") for number in range(20)))
