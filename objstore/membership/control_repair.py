@@ -14,7 +14,6 @@ from typing import Final
 import msgspec
 import structlog
 
-from objstore.cluster.control.etcd_mirror import ControlSource
 from objstore.cluster.control.lineage import (
     SESSIONS,
     ControlDump,
@@ -23,7 +22,7 @@ from objstore.cluster.control.lineage import (
     make_stamp,
     repair_item,
 )
-from objstore.cluster.control.store import Precondition
+from objstore.cluster.control.store import ControlSource, Precondition
 from objstore.membership.control_merge import Side, merge
 from objstore.model.errors import Unavailable
 from objstore.rpc.method import Method

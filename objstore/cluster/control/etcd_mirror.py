@@ -17,21 +17,18 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from itertools import count
 from math import inf
 from pathlib import Path
-from typing import Final, Protocol, Self
+from typing import Final, Self
 
 import structlog
 
-from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.lineage import (
-    REPAIRS,
     SESSIONS,
     SESSIONS_KEPT,
-    STAMPS,
     ControlDump,
     contains,
     has_write,
@@ -41,11 +38,12 @@ from objstore.cluster.control.lineage import (
 from objstore.cluster.control.mirror_files import MirrorFiles
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
-from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
+from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import (
     CLUSTER_KEY,
     STATE_BEHIND,
     Change,
+    ControlSource,
     Item,
     Precondition,
     Stamp,
@@ -60,7 +58,7 @@ from objstore.model.errors import (
 )
 from objstore.tasks import wait_for_event
 
-__all__ = ["ControlSource", "EtcdMirror", "Relay"]
+__all__ = ["EtcdMirror", "Relay"]
 
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
@@ -76,51 +74,6 @@ _log = structlog.get_logger("objstore.control")
 
 Relay = Callable[[EtcdCall], Awaitable[Item | None]]
 """A function that runs `EtcdMirror.execute` on another node, for use while this node cannot reach etcd."""
-
-
-class ControlSource(Protocol):
-    """The interface through which a mirror reads and writes etcd. `EtcdControlStore` implements it."""
-
-    async def dump(self) -> tuple[int, Sequence[Item]]:
-        """Return the current revision and all items at that revision."""
-        ...
-
-    async def get(self, key: str) -> Item | None:
-        """Return the current item from etcd, or None."""
-        ...
-
-    async def put(
-        self,
-        key: str,
-        value: bytes,
-        *,
-        expected_revision: int | None = None,
-        while_held: Precondition | None = None,
-        stamp: Stamp | None = None,
-    ) -> int | None:
-        """Write an item to etcd and return the new revision, or None if a condition failed.
-
-        `expected_revision` is a condition on this item. `while_held` is a condition on the revision of another item, such as a
-        lock.
-        """
-        ...
-
-    async def remove(
-        self,
-        key: str,
-        *,
-        expected_revision: int | None = None,
-        while_held: Precondition | None = None,
-        stamp: Stamp | None = None,
-    ) -> int:
-        """Delete an item from etcd. Return etcd's new revision, or 0 if the item is missing or a condition failed."""
-        ...
-
-    def watch_batches(
-        self, prefix: str, *, after_revision: int
-    ) -> AsyncGenerator[Sequence[Change], None]:
-        """Yield the changes under `prefix` after `after_revision` in batches, until the connection to etcd ends."""
-        ...
 
 
 class EtcdMirror:
@@ -171,8 +124,8 @@ class EtcdMirror:
         self.on_wrong_etcd: Callable[[], None] = lambda: None
         """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
-            self._position = self._read_position()
-            self._last_write = max(self._sessions().values(), default=0)
+            self._position = self.files.position()
+            self._last_write = max(self.files.sessions().values(), default=0)
 
     async def __aenter__(self) -> Self:
         return self
@@ -186,9 +139,7 @@ class EtcdMirror:
 
     @property
     def cluster(self) -> str:
-        """The ID of the cluster whose data the mirror holds; empty if it has none yet."""
-        item = self._local(CLUSTER_KEY)
-        return "" if item is None else item.value.decode()
+        return self.files.cluster
 
     @property
     def is_following(self) -> bool:
@@ -275,13 +226,10 @@ class EtcdMirror:
 
     async def get(self, key: str) -> Item | None:
         """Read an item from the mirror, or from etcd if the mirror lacks it. Raises `Unavailable` only if etcd is needed."""
-        return self._local(key) or await self._call(EtcdCall("get", key))
+        return self.files.get(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
         return self.files.read(lambda reader: reader.list(prefix, after=after, limit=limit))
-
-    def _local(self, key: str) -> Item | None:
-        return self.files.read(lambda reader: reader.get(key))
 
     async def put(
         self,
@@ -409,14 +357,11 @@ class EtcdMirror:
     def _stamp(self, deleted: str) -> Stamp | None:
         if not self._position.revision:
             return None  # The bootstrap has not finished.
-        sessions = self._sessions()
+        sessions = self.files.sessions()
         own = sessions.get(SESSIONS + self._session, self._applied)
         if sum(revision > own for revision in sessions.values()) > SESSIONS_KEPT // 2:
             self._session = _new_session()  # Another node may be about to prune the old marker.
         return make_stamp(self._session, sessions, deleted)
-
-    def _sessions(self) -> dict[str, int]:
-        return {item.key: item.revision for item in self._reader.list(SESSIONS, after="", limit=0)}
 
     async def _await_current(self, key: str) -> None:
         """Wait until the mirror has the current version of an item, so that a failed compare-and-set can be retried."""
@@ -450,7 +395,7 @@ class EtcdMirror:
         """
         if self.files.has_failed:
             return Cursor()
-        return Cursor(tuple(self.position), newest_write(self._sessions()))
+        return Cursor(tuple(self.position), newest_write(self.files.sessions()))
 
     def shares_history(self, cursor: Cursor) -> bool:
         """Return whether a peer's etcd mirror holds the same state as this one, or an earlier state of the same history.
@@ -463,7 +408,7 @@ class EtcdMirror:
             Link.DIVERGED not in {own.link, other.link}
             and own.generation == other.generation
             and other.revision > 0
-            and has_write(self._sessions(), cursor.newest_write)
+            and has_write(self.files.sessions(), cursor.newest_write)
         )
 
     async def updates_after(self, cursor: Cursor) -> Update:
@@ -474,15 +419,9 @@ class EtcdMirror:
         async with self._writing:
             after = Position.of(cursor.position).revision
             if self.shares_history(cursor) and after <= self._position.revision:
-                with suppress(HistoryForgotten):
-                    changes = [*self._reader.changes("", after_revision=after)]
-                    if len(changes) < WATCH_ROWS_MAX:
-                        stamps = self._reader.list(STAMPS, after="", limit=0)
-                        changes += [
-                            Change(s.key, s.value, s.revision) for s in stamps if s.revision > after
-                        ]
-                        changes.sort(key=lambda change: change.revision)
-                        return Update(self._position.revision, changes)
+                changes = self.files.changes_after(after)
+                if changes is not None:
+                    return Update(self._position.revision, changes)
             known = self.dump()
             return Update(known.revision, items=[*known.items.values()])
 
@@ -502,7 +441,10 @@ class EtcdMirror:
                     self._detach()
                     await self._append(later)
                 return None
-            known, other = self._readable_dump(), ControlDump.of(update.revision, update.items)
+            known, other = (
+                self.files.dump_or_placeholder(),
+                ControlDump.of(update.revision, update.items),
+            )
             if known.cluster not in {"", other.cluster}:
                 raise OtherCluster("the peer belongs to another cluster")
             if known.has_history and contains(known, other):
@@ -515,14 +457,6 @@ class EtcdMirror:
             self._link = Link.DETACHED
             await self._replace(known, other)
             return None
-
-    def _readable_dump(self) -> ControlDump:
-        """Return a dump of the etcd mirror. If the mirror is corrupt, return a placeholder that only names the cluster."""
-        try:
-            return self.dump()
-        except CorruptRecord:
-            items = [Item(CLUSTER_KEY, self.cluster.encode(), 0), Item(RESTORED_KEY, b"0", 0)]
-            return ControlDump.of(0, items)
 
     # --- following etcd
 
@@ -554,7 +488,7 @@ class EtcdMirror:
         try:
             await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.
             async with self._writing:
-                known = self._readable_dump()
+                known = self.files.dump_or_placeholder()
                 found = ControlDump.of(*await self._source.dump())
                 self._check_identity(known, found)
                 self.problem = None
@@ -651,20 +585,10 @@ class EtcdMirror:
 
     def _advance(self, revision: int) -> None:
         self._applied = revision
-        self._position = self._read_position()
+        self._position = self.files.position()
         self._set_state(next(self._states))
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
-
-    def _read_position(self) -> Position:
-        if not self.cluster or self._reader.get(RESTORED_KEY) is not None:
-            return Position()
-        recoveries = self._reader.get(RECOVERIES_KEY)
-        return Position(
-            0 if recoveries is None else int(recoveries.value),
-            len(self._reader.list(REPAIRS, after="", limit=0)),
-            self._reader.revision(),
-        )
 
 
 def _new_session() -> str:

@@ -16,11 +16,13 @@ from typing import Final, TypeVar
 
 import apsw
 
-from objstore.cluster.control.lineage import ControlDump
-from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
+from objstore.cluster.control.lineage import REPAIRS, SESSIONS, STAMPS, ControlDump
+from objstore.cluster.control.mirror_messages import Position
+from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
 from objstore.cluster.control.replica import ControlReplica
-from objstore.cluster.control.store import Change
-from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
+from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
 
 __all__ = ["MirrorFiles"]
 
@@ -82,6 +84,49 @@ class MirrorFiles:
 
     def dump(self) -> ControlDump:
         return self.read(_dump)
+
+    @property
+    def cluster(self) -> str:
+        """The ID of the cluster whose data the mirror holds; empty if it has none yet."""
+        item = self.get(CLUSTER_KEY)
+        return "" if item is None else item.value.decode()
+
+    def get(self, key: str) -> Item | None:
+        return self.read(lambda reader: reader.get(key))
+
+    def sessions(self) -> dict[str, int]:
+        return {item.key: item.revision for item in self.reader.list(SESSIONS, after="", limit=0)}
+
+    def position(self) -> Position:
+        if not self.cluster or self.reader.get(RESTORED_KEY) is not None:
+            return Position()
+        recoveries = self.reader.get(RECOVERIES_KEY)
+        return Position(
+            0 if recoveries is None else int(recoveries.value),
+            len(self.reader.list(REPAIRS, after="", limit=0)),
+            self.reader.revision(),
+        )
+
+    def dump_or_placeholder(self) -> ControlDump:
+        """Return a dump of the etcd mirror. If the mirror is corrupt, return a placeholder that only names the cluster."""
+        try:
+            return self.dump()
+        except CorruptRecord:
+            items = [Item(CLUSTER_KEY, self.cluster.encode(), 0), Item(RESTORED_KEY, b"0", 0)]
+            return ControlDump.of(0, items)
+
+    def changes_after(self, after: int) -> list[Change] | None:
+        """Return the changes and markers after a revision, or None if they are forgotten or too many."""
+        with suppress(HistoryForgotten):
+            changes = [*self.reader.changes("", after_revision=after)]
+            if len(changes) < WATCH_ROWS_MAX:
+                stamps = self.reader.list(STAMPS, after="", limit=0)
+                changes += [
+                    Change(s.key, s.value, s.revision) for s in stamps if s.revision > after
+                ]
+                changes.sort(key=lambda change: change.revision)
+                return changes
+        return None
 
     async def append(self, changes: Sequence[Change]) -> None:
         await self._write(lambda replica: replica.append(*changes))

@@ -7,7 +7,7 @@ callers keep using what they have already read while it is unavailable.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from typing import Final, Protocol, runtime_checkable
 
 from msgspec import Struct
@@ -21,6 +21,7 @@ __all__ = [
     "STRIP_SLASHES_KEY",
     "VALUE_BYTES_MAX",
     "Change",
+    "ControlSource",
     "ControlStore",
     "Item",
     "MirroredStore",
@@ -144,3 +145,48 @@ class MirroredStore(Protocol):
 def check_value(value: bytes) -> None:
     """Raise `InvariantError` if a value is too large for the control store (`VALUE_BYTES_MAX`)."""
     check(len(value) <= VALUE_BYTES_MAX, "a value of the control store is too large")
+
+
+class ControlSource(Protocol):
+    """The interface through which a mirror reads and writes etcd. `EtcdControlStore` implements it."""
+
+    async def dump(self) -> tuple[int, Sequence[Item]]:
+        """Return the current revision and all items at that revision."""
+        ...
+
+    async def get(self, key: str) -> Item | None:
+        """Return the current item from etcd, or None."""
+        ...
+
+    async def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
+    ) -> int | None:
+        """Write an item to etcd and return the new revision, or None if a condition failed.
+
+        `expected_revision` is a condition on this item. `while_held` is a condition on the revision of another item, such as a
+        lock.
+        """
+        ...
+
+    async def remove(
+        self,
+        key: str,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
+    ) -> int:
+        """Delete an item from etcd. Return etcd's new revision, or 0 if the item is missing or a condition failed."""
+        ...
+
+    def watch_batches(
+        self, prefix: str, *, after_revision: int
+    ) -> AsyncGenerator[Sequence[Change], None]:
+        """Yield the changes under `prefix` after `after_revision` in batches, until the connection to etcd ends."""
+        ...

@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from objstore.cluster.control.etcd_mirror import ControlSource, EtcdMirror
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.store import ControlSource
 
 __all__ = ["following"]
 
