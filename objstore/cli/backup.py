@@ -95,7 +95,7 @@ Exit code: 0 success; 1 the backup is incomplete, as described in the output; 2 
 Examples:
   objstore-node backup ./data --to /mnt/backup
   objstore-node backup /mnt/a /mnt/b /mnt/c --to /mnt/backup --keep 14
-  objstore-node backup --to /mnt/backup --config /etc/objstore.toml
+  objstore-node backup --to /mnt/backup --config /etc/objstore/objstore.toml
   objstore-node backup --to /mnt/backup --peer-address 10.0.0.1:9002 \\
       --cluster-secret-file cluster.key
 """

@@ -80,7 +80,7 @@ Examples:
   objstore-node serve ./data --bucket photos --bucket backups
   objstore-node serve /mnt/a /mnt/b /mnt/c --address 0.0.0.0:9000
   objstore-node serve ./data --tls-cert chain.pem --tls-key key.pem
-  objstore-node serve --config /etc/objstore.toml
+  objstore-node serve --config /etc/objstore/objstore.toml
 """
 _HEALTHCHECK_HELP = """Check whether a running server is ready. The exit code is 0 if it is, and 1 if it is not.
 

@@ -56,7 +56,7 @@ check could not be made; 2 the node cannot be reached.
 
 \b
 Examples:
-  objstore-node cluster status --config /etc/objstore.toml
+  objstore-node cluster status --config /etc/objstore/objstore.toml
   objstore-node cluster status --url http://10.0.0.1:9000 --strict
   objstore-node cluster status --peer-address 10.0.0.1:9002 \\
       --cluster-secret-file cluster.key --json
@@ -88,7 +88,7 @@ Exit code: 0 no damage; 1 damage was found; 2 the check could not run.
 
 \b
 Example:
-  objstore-node cluster check --config /etc/objstore.toml
+  objstore-node cluster check --config /etc/objstore/objstore.toml
 """
 _HELP_OF_PLAN = """Show each node's share of the data and the progress of the rebalance.
 
@@ -168,7 +168,7 @@ cluster secret, so keep a copy of that too. Master keys are in plaintext, unless
 \b
 Examples:
   objstore-node cluster control-store save cluster.bak
-  objstore-node cluster control-store save cluster.bak --config /etc/objstore.toml --json
+  objstore-node cluster control-store save cluster.bak --config /etc/objstore/objstore.toml --json
 """
 _HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
 
@@ -193,7 +193,7 @@ Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothi
 
 \b
 Examples:
-  objstore-node cluster recover --config /etc/objstore.toml
+  objstore-node cluster recover --config /etc/objstore/objstore.toml
   objstore-node cluster recover --without 10.0.0.2 --without 10.0.0.3 --dry-run
 """
 _HELP_OF_RESOLVE = """Resolve conflicts after a rollback of etcd.
@@ -218,7 +218,7 @@ Exit code: 0 the cluster is at the highest level; 2 nothing was changed; 3 the o
 
 \b
 Example:
-  objstore-node cluster finalize --config /etc/objstore.toml
+  objstore-node cluster finalize --config /etc/objstore/objstore.toml
 """
 
 
