@@ -1,7 +1,7 @@
 """A cluster that is operated with the commands printed in docs/cluster.md.
 
 Each `console` block is run line by line in bash, on the node that its prompt names. Only addresses and paths are replaced.
-This module stands in for four programs of the host: `systemctl`, `scp`, `pip` and `apt`.
+This module stands in for three programs of the host: `systemctl`, `scp` and `apt`.
 """
 
 from __future__ import annotations
@@ -185,8 +185,9 @@ class DocumentedCluster(MixedCluster):
                 host, _, path = target.partition(":")
                 receiver = int(host.rpartition(".")[2]) - 1
                 shutil.copy2(self._localize(source, number), self._localize(path, receiver))
-            case ["pip", "install", "--upgrade", _]:
+            case ["apt", "install", "./objstore_*.deb"]:
                 self.release.pop(number, None)
+                self._systemctl(number, "restart", waits=True)  # The package does this.
             case ["apt", "install", *_, package] if package.startswith("etcd-server"):
                 self.install_etcd(number)
             case _:
