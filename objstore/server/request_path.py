@@ -180,6 +180,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         await _follow_auto_encryption(process, gateway)
     gateway.services.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
+        await process.start(gateway.services.lost_data.save_remaining)
         await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway, control, process.readiness)
 

@@ -57,7 +57,8 @@ class LostData:
         self._control = control
         self._cache = ControlCache[Mapping[str, Item]](control)
         self._unsaved: set[str] = set()
-        """Marks that the control store did not accept. They still protect the copies of this process."""
+        """Marks that the control store has not accepted yet. They already protect the copies of this process."""
+        self._has_unsaved = asyncio.Event()
 
     async def marks(self, prefix: str = _PREFIX) -> Mapping[str, Item]:
         cached = self._cache.entries()
@@ -93,12 +94,25 @@ class LostData:
         key = mark_key(data_id)
         if len(self._unsaved) < MARKS_MAX:
             self._unsaved.add(key)
+            self._has_unsaved.set()
         with suppress(ObjstoreError, TimeoutError):
             async with asyncio.timeout(_SAVE_S):
-                marks = await self.marks()
-                if key not in marks and len(marks) < MARKS_MAX:
-                    await self._control.put(key, NEW, expected_revision=0)
-            self._unsaved.discard(key)
+                await self._save(key)
+
+    async def save_remaining(self) -> None:
+        """Retry the marks that `mark` could not save in time, because only a saved mark raises the alarm."""
+        while await self._has_unsaved.wait():
+            await asyncio.sleep(_SAVE_S)
+            with suppress(ObjstoreError):
+                while self._unsaved:
+                    await self._save(next(iter(self._unsaved)))
+                self._has_unsaved.clear()
+
+    async def _save(self, key: str) -> None:
+        marks = await self.marks()
+        if key not in marks and len(marks) < MARKS_MAX:
+            await self._control.put(key, NEW, expected_revision=0)
+        self._unsaved.discard(key)
 
     async def recheck(self, marks: Iterable[Item]) -> None:
         """Request another search for these marks."""

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from objstore.cluster.control.propagating_store import PropagatingStore
+from objstore.integrity.scrub import service
+from objstore.integrity.scrub.nodes import Nodes
 from objstore.integrity.store_check import check_store
+from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.service import linking, lost_data
 from objstore.storage.format import PREFIX_BYTES
+from objstore.storage.posix_drive import PosixDrive
 from tests.http.test_damage_remedies import (
     BODY,
     KEYS,
@@ -18,6 +25,7 @@ from tests.http.test_damage_remedies import (
     write_and_damage,
 )
 from tests.kit.machines import corruptions as damage
+from tests.kit.waiting import until
 
 __all__ = ["make_store"]
 
@@ -110,6 +118,92 @@ def test_no_copy_of_unreadable_data_succeeds_until_it_is_readable(make_store, fi
     store.play(fail)
     flip_all(files)
     store.play(succeed)
+
+
+def with_unreadable_source(store):
+    store.play(lambda _web, client: client.put("source", BODY))
+    flip_all(files_of(store, ("source", "null")))
+    return store
+
+
+def test_a_failed_read_alarms_although_the_control_store_is_slow_and_then_fails(
+    make_store, monkeypatch
+):
+    store, put, attempts = with_unreadable_source(make_store()), PropagatingStore.put, []
+
+    async def unreliable_put(self, key, value, **options):
+        if value == lost_data.NEW:
+            attempts.append(key)
+            if len(attempts) == 1:
+                await asyncio.Event().wait()
+            if len(attempts) == 2:
+                raise Unavailable
+        return await put(self, key, value, **options)
+
+    async def story(web, client):
+        await by_read(web, client)
+        await until(lambda: listed(client))
+        assert await listed(client) == [("box/source",)]
+
+    monkeypatch.setattr(PropagatingStore, "put", unreliable_put)
+    monkeypatch.setattr(lost_data, "_SAVE_S", 0.01)
+    store.play(story)
+
+
+@pytest.mark.parametrize(
+    "call", [(PosixDrive, "ping"), (Nodes, "call"), (PosixDrive, "verify")], ids=lambda one: one[1]
+)
+def test_a_search_that_cannot_read_something_is_reported_and_repeated(
+    make_store, monkeypatch, call
+):
+    store = with_unreadable_source(make_store())
+    monkeypatch.setattr(service._DamageSearch, "interval_s", 0.01)
+
+    async def fail(*_arguments):
+        raise DriveUnavailable("the drive does not respond")
+
+    async def story(web, client):
+        with monkeypatch.context() as outage:
+            outage.setattr(*call, fail)
+            outage.setattr(service, "_SEARCH_WAIT_S", 0.2)
+            await by_read(web, client)
+            assert (await client.call("GET", "scrub/unrecoverable"))["is_searching"]
+        await until(lambda: listed(client))
+        assert await listed(client) == [("box/source",)]
+
+    store.play(story)
+
+
+def test_the_alarm_of_a_snapshot_survives_a_delete_that_a_follower_has_not_applied(
+    make_store, monkeypatch
+):
+    store, survey = with_unreadable_source(make_store(3)), Nodes.survey
+    monkeypatch.setattr(service._ScrubStatus, "interval_s", 600.0)
+
+    def applied(found):
+        return {d: sum(found.applied(d, p) for p in found.partitions()) for d in found.files}
+
+    async def story(web, client):
+        async def survey_and_delete(nodes):
+            """All replicas are equally new in the result, and the first is a follower."""
+            lag.setattr(Nodes, "survey", survey)
+            before = await until(
+                lambda: survey(nodes), accept=lambda found: len({*applied(found).values()}) == 1
+            )
+            for name in ("IDLE_S", "UNREAD_IDLE_S"):
+                lag.setattr(f"objstore.metadata.replicas.store.{name}", 0.5)
+            await web.ask("DELETE", "/box/source")
+            order = sorted(before.files, key=applied(await survey(nodes)).get)
+            return before._replace(files={drive: before.files[drive] for drive in order})
+
+        await snapshot(client, "first")
+        await by_read(web, client)
+        await until(lambda: listed(client))
+        with monkeypatch.context() as lag:
+            lag.setattr(Nodes, "survey", survey_and_delete)
+            assert await listed(client) == [("box/source", "first")]
+
+    store.play(story)
 
 
 @pytest.mark.parametrize("limit", ["MARKS_MAX", "COPY_SOURCE_BYTES_MAX"])

@@ -68,7 +68,7 @@ async def _prune_entry(
         return [(name, finding)]
     left = []
     if finding.subject.version_id:
-        moved = await _find_retired(parts, nodes, survey, finding)
+        moved = await _find_retired(parts, nodes, finding)
         if moved is None or await is_superseded(parts, nodes, survey, moved):
             # A version that seems gone may have become noncurrent or retired. The next pass then needs the time of this entry.
             await Findings(parts.control, SUPERSEDED).put(name, finding)
@@ -79,13 +79,13 @@ async def _prune_entry(
     return left
 
 
-async def _find_retired(
-    parts: ScrubParts, nodes: Nodes, survey: Survey, finding: Finding
-) -> Finding | None:
+async def _find_retired(parts: ScrubParts, nodes: Nodes, finding: Finding) -> Finding | None:
     """Return the entry for the hidden row to which a version has moved, if its bucket has snapshots."""
     bucket, old = await parts.registry.find(finding.bucket), finding.subject
     if bucket is None or not await parts.catalog.snapshots(bucket):
         return None
+    # An earlier survey can name a follower as the newest replica, although it has not applied the move.
+    survey = await nodes.survey(old.bucket_id)
     key, version_id = former_name(old.key, old.version_id)
     for hidden in (old.key,) * bool(finding.row) + (KEPT + key, RETIRED + key):
         start = calls.RowPosition(old.bucket_id, _VERSIONS_TABLE, (hidden, -(2**63) + 1))

@@ -40,22 +40,27 @@ class NameSearch:
         self._report = Report(parts, nodes, record)
         self._shards = ShardScrub(parts, record, self._report, self._throttle)
         self._lost: set[str] = set()
+        self._undecided: set[str] = set()
 
     async def run(self) -> None:
-        """List the unreadable names. Remove the marks that have none, unless the search had to skip something."""
+        """List the unreadable names. Remove the marks that have none. A mark whose names may be incomplete stays as it is."""
         await self._report.load()
         survey = await self._nodes.survey()
+        missing = survey.missing().keys()
+        partitions = map(PartitionId, range(survey.ring.partitions_count if survey.ring else 1))
+        if any(missing >= set(survey.homes(partition)) for partition in partitions):
+            self._undecided.update(self._marks)
         for partition in survey.partitions():
             try:
                 async for found in self._nodes.slices(survey, partition, RowPosition()):
                     await self._examine(partition, found)
                     await self._throttle.step()
-            except ObjstoreError as error:
-                self._record.skip(error.message)
+            except ObjstoreError:
+                self._undecided.update(self._marks)
                 survey = await self._nodes.survey()
-        is_partial = bool(self._record.skipped or survey.missing() or not survey.files)
         for key, mark in self._marks.items():
-            await self._parts.lost_data.settle(mark, is_lost=is_partial or key in self._lost)
+            if key not in self._undecided and (key in self._lost or not missing):
+                await self._parts.lost_data.settle(mark, is_lost=key in self._lost)
 
     async def _examine(self, partition: PartitionId, found: RowSlice) -> None:
         for subject, extent in found.extents:
@@ -64,7 +69,10 @@ class NameSearch:
             count = self._report.losses_count
             is_listed = self._report.is_listed(subject, extent)
             if not is_listed:
+                self._record.skipped.clear()
                 await self._shards.scrub(partition, [(subject, extent)])
             if is_listed or self._report.losses_count > count:
                 self._lost.add(key)
+            elif self._record.skipped:
+                self._undecided.add(key)
         await self._report.name_parts(found.multipart)

@@ -40,6 +40,8 @@ _FIRST_PASS_S: Final = 600.0
 _PRUNE_BATCH: Final = 100
 _SEARCH_WAIT_S: Final = 5.0
 _SEARCH_POLL_S: Final = 0.02
+_SEARCH_PAUSE_MAX_S: Final = 600.0
+"""An incomplete search is repeated after a pause that doubles up to this, because each reads the whole catalog."""
 _LOSS_REPORT_S: Final = 10.0
 """Losses within this time share one `Report`, because loading it reads the whole list."""
 
@@ -229,17 +231,23 @@ class _DamageSearch(Job):
         super().__init__()
         self._scrub = scrub
         self.wake = asyncio.Event()
+        self._searched: set[tuple[str, int]] = set()
+        self._pause_s = self._ended_s = 0.0
 
     async def work(self) -> JobState:
         scrub, parts = self._scrub, self._scrub.parts
         self.wake.clear()
-        if marks := [
-            one for one in (await parts.lost_data.marks()).values() if one.value != LISTED
-        ]:
+        marks = [one for one in (await parts.lost_data.marks()).values() if one.value != LISTED]
+        waiting = {(one.key, one.revision) for one in marks}
+        if waiting - self._searched:
+            self._pause_s = 0.0
+        if marks and monotonic() >= self._ended_s + self._pause_s:
             from objstore.integrity.scrub.search import NameSearch  # noqa: PLC0415 - see the module docstring
 
             record = PassRecord((await read_state(parts.control)).latest_number, parts.clock.now())
             await NameSearch(parts, scrub.connect(), record, marks).run()
+            self._searched, self._ended_s = waiting, monotonic()
+            self._pause_s = min(2 * self._pause_s or self.interval_s, _SEARCH_PAUSE_MAX_S)
             await scrub.refresh()
         return JobState.IDLE
 

@@ -187,6 +187,11 @@ class Damage(Backups, Snapshots, Locks):
 
     def _require_alarm(self):
         """Every unreadable current version and snapshot must be listed, and nothing that can be read."""
+        first = self.store.servers[0].clients[ROOT]  # The command uses this node.
+        self.store.wait_until(
+            lambda: not first.admin("GET", "scrub/unrecoverable").json()["is_searching"],
+            "the list is complete",
+        )
         name, listing = self.bucket.name, self.store.admin_command("scrub", "list", "--json")
         entries = json.loads(listing.stdout)["objects"]
         live = {(one["key"], one["version_id"]) for one in entries if ":" not in one["version_id"]}
