@@ -10,6 +10,7 @@ import a package with circular imports, one can see a partly initialized module,
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
@@ -37,7 +38,10 @@ __all__ = [
     "prometheus_exposition",
     "redis",
     "yarl",
+    "zstd",
 ]
+
+_ZSTD: Final = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
 
 REQUEST_MODULES: Final = (
     "awscrt.checksums",
@@ -47,6 +51,7 @@ REQUEST_MODULES: Final = (
     "cryptography.hazmat.primitives.kdf.argon2",
     "cryptography.hazmat.primitives.kdf.hkdf",
     "jwt",
+    _ZSTD,
     "objstore.api.minio.app",
     "objstore.encryption.transit",
     "objstore.iceberg.app",
@@ -128,6 +133,11 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.kdf import argon2, hkdf
     from prometheus_client import core as prometheus
     from prometheus_client import exposition as prometheus_exposition
+
+    if sys.version_info >= (3, 14):
+        from compression import zstd
+    else:
+        from backports import zstd
 else:
     aead = _LazyModule("cryptography.hazmat.primitives.ciphers.aead")
     aio_pika = _LazyModule("aio_pika")
@@ -144,3 +154,4 @@ else:
     prometheus_exposition = _LazyModule("prometheus_client.exposition")
     redis = _LazyModule("redis")
     yarl = _LazyModule("yarl")
+    zstd = _LazyModule(_ZSTD)

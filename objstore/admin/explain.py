@@ -16,7 +16,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId, ObjectKey, VersionId
-from objstore.model.objects import BucketRecord, Extent, ExtentBody, ObjectVersion, PartsBody
+from objstore.model.objects import BucketRecord, Extent, ObjectVersion, PartsBody
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import block_id, located, shard_ids
 from objstore.service.registry import BucketRegistry
@@ -122,13 +122,13 @@ class Explainer:
     ) -> tuple[Sequence[Extent], int]:
         """Return the first extents of a version, and how many blocks it has in all."""
         body = version.body
-        if isinstance(body, ExtentBody):
+        if body.extent is not None:
             return [body.extent], body.extent.blocks_count
-        if not isinstance(body, PartsBody):
+        if body.upload_id is None:
             return [], 0
         numbers = list(islice(_part_numbers(body), _BLOCKS_SHOWN))
         parts = await self._catalog.find_parts(bucket, version.key, body.upload_id, numbers)
-        extents = [part.body.extent for part in parts if isinstance(part.body, ExtentBody)]
+        extents = [part.body.extent for part in parts if part.body.extent is not None]
         if not extents:
             return [], 0
         size = extents[0].block_size

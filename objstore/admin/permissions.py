@@ -27,6 +27,7 @@ _MENU: Final = (
     *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
     *("objstore:ListTargets", "objstore:ManageTargets", "objstore:ListImports"),
     *("objstore:GetLoad", "objstore:ListRateLimits", "objstore:ManageRateLimits"),
+    *("objstore:GetCompression", "objstore:ManageCompression"),
 )
 _OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
 """What no policy can give to others."""

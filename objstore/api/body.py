@@ -169,6 +169,10 @@ class RequestBody:
             await digests.start()
         return filled
 
+    async def release_buffers(self) -> None:
+        if self._running is not None:
+            await self._running.end()
+
     async def finish(self) -> BodyDigests:
         """Verify everything that the client stated; return the digests. May be called again."""
         if self._result is not None:
@@ -191,10 +195,7 @@ class RequestBody:
 
     async def prefetch(self, spools: SpoolFile, size: int) -> bool:
         """Wait until about `size` more bytes have arrived, and keep them in a temporary file. Return False if that fails."""
-        if self._running is not None:
-            await (
-                self._running.end()
-            )  # Pieces that wait to be hashed keep the previous block in memory.
+        await self.release_buffers()  # They keep the previous block in memory.
         if self._spool is None:
             self._spool = Spool(spools)
         wanted = size + size // _FRAMING_PART + _LOOKAHEAD_BYTES

@@ -15,7 +15,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
-from objstore.model.objects import InlineBody, ObjectVersion
+from objstore.model.objects import ObjectVersion
 from objstore.model.warehouse import FOLLOWS, REPLICA_OF, stamp_of
 from objstore.outbound.errors import OutboundError
 from objstore.s3.merge import merge_headers
@@ -93,7 +93,7 @@ class SiteWriter(Writer):
         async with self._slots:
             for item in items:
                 try:
-                    entries.append((item, _plain_entry(item) or await self._read_entry(item)))
+                    entries.append((item, _deletion_entry(item) or await self._read_entry(item)))
                 except ObjstoreError as error:
                     item.finish(f"the source cannot be read: {error}")
             await self._post(entries)
@@ -180,14 +180,12 @@ def _identity(version: ObjectVersion) -> dict[str, str]:
     return merge_headers(provenance)
 
 
-def _plain_entry(item: Item) -> MergeEntry | None:
-    """Return the entry of a version whose record holds everything, or None if its data must be read or decrypted."""
+def _deletion_entry(item: Item) -> MergeEntry | None:
+    """Return the entry of a deletion or a delete marker, or None for an object."""
     version = item.version
     if item.is_delete or version.is_delete_marker:
         kind = EntryKind.DELETE if item.is_delete else EntryKind.MARKER
         return MergeEntry(kind, version.key.decode(), _identity(version))
-    if version.encryption is None and type(version.body) is InlineBody:
-        return _entry(item, EntryKind.OBJECT, version.body.data, version.checksum)
     return None
 
 

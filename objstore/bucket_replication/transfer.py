@@ -189,7 +189,7 @@ class Uploader:
         """`identity` and `query` name the version that the upload creates."""
         key = await self.source.key_of(version)
         headers = {**headers, **identity}
-        if isinstance(version.body, PartsBody):
+        if version.body.upload_id is not None:
             return await self._upload_parts(version, version.body, key, headers, identity, query)
         checksum = shown_checksum(version.checksum, key)
         body, digest = await self._body(version, 0, version.size, key, checksum)

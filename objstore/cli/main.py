@@ -121,7 +121,7 @@ _MINIO_KEYS = (
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
     "Run": "serve status top healthcheck version server minio install-minio cleanup-minio",
-    "Buckets": "bucket search share watch import lifecycle report target warehouse",
+    "Buckets": "bucket search share watch import lifecycle compression report target warehouse",
     "Access": "user key policy access account ldap limit",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
     "Maintenance": "job drive scrub check locate capacity cluster bench",
@@ -143,6 +143,7 @@ _LAZY_COMMANDS: Final = {
     "bench": "bench.command",
     "cleanup-minio": "swap.cleanup",
     "cluster": "cluster.commands",
+    "compression": "admin.compression",
     "import": "importing",
     "install-minio": "minio",
     "reports": "admin.reports",

@@ -9,7 +9,7 @@ import shlex
 import shutil
 import stat
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from typing import Final
 
@@ -31,6 +31,7 @@ __all__ = [
     "show_progress",
     "space_line",
     "suggest",
+    "table",
     "with_store",
 ]
 
@@ -163,6 +164,15 @@ def restrict_output_file() -> bool:
     except OSError:  # no descriptor
         return False
     return is_file
+
+
+def table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Align two columns of names to the left, and the figures to the right."""
+    cells = [list(map(printable, row)) for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    for first, second, *figures in cells:
+        left = first.ljust(widths[0]), second.ljust(widths[1])
+        yield "  ".join((*left, *map(str.rjust, figures, widths[2:]))).rstrip()
 
 
 def scheme_text(scheme: str) -> str:

@@ -1,7 +1,8 @@
 """The cipher of object data: data keys, their subkeys, and AES-256-GCM chunks (`docs/formats/encryption.md`).
 
 No subkey encrypts two different messages with the same nonce. Each version or upload has a random data key, each part attempt
-derives its subkey from a fresh salt, and the nonce is the position of the chunk. Nothing depends on where the data is stored.
+derives its subkey from a fresh salt, and the nonce is the position of the chunk. Data that is compressed after its upload
+gets a salt that depends on all of its new bytes. Nothing depends on where the data is stored.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ _SINGLE_USE_NONCE: Final = bytes(12)
 _CHUNKS: Final = b"objstore chunks 1"
 _CHECKSUM: Final = b"objstore checksum 1"
 _ETAG: Final = b"objstore etag 1"
+_REWRITE: Final = b"objstore compression 1"
 _CUSTOMER: Final = b"objstore customer key 1"
 
 
@@ -102,6 +104,10 @@ class DataKey:
     def chunks(self, part: int = 0, salt: bytes = b"") -> ChunkCipher:
         """Return the cipher of a part. An object without parts needs no salt, because its data key encrypts only one body."""
         return ChunkCipher(_derive(self._secret, salt, _CHUNKS), part)
+
+    def salt_for(self, sha256: bytes) -> bytes:
+        """Return the salt for a new form of the data, given its digest. Linked copies get the same one, and stay identical."""
+        return _derive(self._secret, b"", _REWRITE + sha256)[:_SALT_BYTES]
 
     def etag(self, md5: bytes) -> str:
         """Return the ETag of a body. As in S3, it is the MD5 only for SSE-S3 (s3 rule 3.6.2)."""

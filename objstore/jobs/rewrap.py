@@ -19,6 +19,7 @@ from objstore.cluster.control.store import ControlStore, Item
 from objstore.encryption.key_ring import version_of
 from objstore.encryption.key_service import KeyService
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.jobs.version_walk import version_page
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import RewrapKey
 from objstore.model.encryption import Encryption, EncryptionMode, WrappedKey
@@ -34,7 +35,6 @@ from objstore.model.key_ids import key_name
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord
 from objstore.model.plural import counted
-from objstore.model.restore_window import KEPT, RETIRED
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.service.ports import Ids
@@ -181,17 +181,13 @@ class RewrapJob(Job):
                 return entries, replace(at, key=page.last_marker[0], marker=page.last_marker[1])
             return entries, replace(at, in_versions=True, key=b"", marker=None)
         version_id = None if at.marker is None else VersionId(at.marker)
-        prefix = next((space for space in (RETIRED, KEPT) if at.key.startswith(space)), b"")
-        versions = await self._catalog.list_versions(
-            bucket, prefix=prefix, delimiter=b"", after=(at.key, version_id), limit=PAGE_ITEMS
+        listed, following = await version_page(
+            self._catalog, bucket, (at.key, version_id), PAGE_ITEMS
         )
-        entries = [_Entry(ObjectKey(row[0]), VersionId(row[8])) for row in versions.rows]
-        if versions.next_marker is None and prefix != KEPT:
-            # A bucket can get its first snapshot or a restore window while this page is processed.
-            return entries, replace(at, key=KEPT if prefix else RETIRED, marker=None)
-        if versions.next_marker is None:
+        entries = [_Entry(one.key, one.version_id) for one in listed]
+        if following is None:
             return entries, Position(at.bucket)
-        return entries, replace(at, key=versions.next_marker[0], marker=versions.next_marker[1])
+        return entries, replace(at, key=following[0], marker=following[1])
 
     async def _process(
         self, run: RewrapRun, bucket: BucketRecord, entries: Sequence[_Entry]

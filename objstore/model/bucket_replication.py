@@ -20,7 +20,7 @@ from objstore.model.instant import Instant
 from objstore.model.lifecycle import Filter, FilterForm
 from objstore.model.merge import NO_ORIGIN, SMALL_BYTES_MAX
 from objstore.model.names import CanonicalId, ObjectKey, VersionId
-from objstore.model.objects import ObjectVersion, PartsBody
+from objstore.model.objects import ObjectVersion
 from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 
 __all__ = [
@@ -265,7 +265,7 @@ def bare_version(key: ObjectKey, version_id: VersionId) -> ObjectVersion:
 
 def is_small(version: ObjectVersion) -> bool:
     """Return whether a version fits in a batch."""
-    return version.size <= SMALL_BYTES_MAX and type(version.body) is not PartsBody
+    return version.size <= SMALL_BYTES_MAX and version.body.upload_id is None
 
 
 def status_of(

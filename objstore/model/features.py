@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 __all__ = [
     "BASE_LEVEL",
     "BATCHED_PURGES",
+    "COMPRESSION",
     "DATA_GOALS",
     "DRIVE_TOLERANCE",
     "ENCRYPTION",
@@ -204,7 +205,18 @@ KEY_RESTORES: Final = Feature("restores of single keys", 5, ("RestoreRun.keys",)
 PART_CHECKSUMS: Final = Feature("part checksums in uploads without an algorithm", 5, ())
 """Older releases assume that `Part.checksum` has the algorithm of the object's checksum."""
 
+COMPRESSION: Final = Feature(
+    "compression",
+    5,
+    (
+        *("ObjectVersion.compression", "Part.compression", "BucketRecord.compression"),
+        *("ReplaceExtent.compression", "CompressInline"),
+    ),
+)
+"""Also the control-store item `compression` and those below `jobs/compress/`."""
+
 FEATURES: Final = (
+    COMPRESSION,
     PART_CHECKSUMS,
     KEY_RESTORES,
     RATE_LIMITS,

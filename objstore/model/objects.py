@@ -8,6 +8,9 @@ Location of an object's data
     `ExtentBody`    one `Extent`: the bytes of a single write, split into blocks of equal size
     `PartsBody`     a completed multipart upload: runs of part sizes; each part's extent is stored in that part's row
 
+Every body has the *traits* `data`, `extent`, `upload_id` and `parts_count`. Read them instead of testing its type, so that a new
+type must state what it holds (`tests/tidy/test_body_traits.py`). `StoredForm` says how the stored bytes encode the client's.
+
 A block has no record of its own. Its name derives from the data ID, the part number and the block index. The primary drives of
 its shards derive from the ring at `ring_version`, and `Extent.misplaced` lists the exceptions.
 """
@@ -15,7 +18,7 @@ its shards derive from the ring at `ring_version`, and `Extent.misplaced` lists 
 from __future__ import annotations
 
 from enum import Enum
-from typing import Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias
 
 import msgspec
 
@@ -36,6 +39,7 @@ from objstore.model.names import (
 )
 from objstore.model.object_lock import ObjectLock
 from objstore.model.rate_limits import RateLimit
+from objstore.model.stored_form import Compression, CompressionSetting, StoredForm
 
 __all__ = [
     "MARK",
@@ -171,11 +175,19 @@ class InlineBody(msgspec.Struct, frozen=True, array_like=True, tag="i"):
 
     data: bytes = b""
 
+    extent: ClassVar[None] = None
+    upload_id: ClassVar[None] = None
+    parts_count: ClassVar[int] = 0
+
 
 class ExtentBody(msgspec.Struct, frozen=True, array_like=True, tag="e"):
     """The bytes of a single write on the drives."""
 
     extent: Extent
+
+    data: ClassVar[bytes] = b""
+    upload_id: ClassVar[None] = None
+    parts_count: ClassVar[int] = 0
 
 
 class PartRun(msgspec.Struct, frozen=True, array_like=True):
@@ -191,6 +203,9 @@ class PartsBody(msgspec.Struct, frozen=True, array_like=True, tag="p"):
 
     upload_id: UploadId
     runs: tuple[PartRun, ...]
+
+    data: ClassVar[bytes] = b""
+    extent: ClassVar[None] = None
 
     @property
     def parts_count(self) -> int:
@@ -265,6 +280,13 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     """When this store received it, if `last_modified` follows the clock of another store."""
     charge: Charge | None = None
     """Set by the catalog if quotas count this version together with others."""
+    compression: Compression | None = None
+    """Always None for a multipart object, because each part has its own."""
+
+    @property
+    def form(self) -> StoredForm:
+        """The stored form of an object without parts."""
+        return StoredForm(self.size, self.compression, self.encryption is not None)
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
@@ -279,6 +301,11 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
     crc64nvme: bytes = b""
     salt: bytes = b""
     """Selects the subkey of an encrypted part. Each upload attempt has its own."""
+    compression: Compression | None = None
+
+    @property
+    def form(self) -> StoredForm:
+        return StoredForm(self.size, self.compression, bool(self.salt), self.number, self.salt)
 
     def has_algorithm_of(self, whole: Checksum | None) -> bool:
         """Return whether the part's checksum has the algorithm of its object's. It need not if the upload named none."""
@@ -321,6 +348,7 @@ def new_version(  # noqa: PLR0913 - the fields of the record
     size: int,
     etag: str,
     body: Body,
+    compression: Compression | None,
     checksum: Checksum | None,
 ) -> ObjectVersion:
     """Return the record of a new object. The attributes are listed by hand because every small PUT runs this."""
@@ -332,6 +360,7 @@ def new_version(  # noqa: PLR0913 - the fields of the record
         size=size,
         etag=etag,
         body=body,
+        compression=compression,
         checksum=checksum,
         system=attributes.system,
         user=attributes.user,
@@ -470,6 +499,8 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     snapshot: int = 0
     """If set, catalog reads with this record see that snapshot instead of the live bucket. It is never stored."""
     rate_limit: RateLimit | None = None
+    compression: CompressionSetting | None = None
+    """None follows the store's default."""
 
     def has_configuration(self, subresource: str) -> bool:
         """Return whether a separately stored configuration is set."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from typing import Protocol
 
-from objstore.storage import Buffer
+from objstore.storage import BUFFERS, Buffer
 
 __all__ = ["BodyReader", "PieceReader", "pieces_of", "with_head"]
 
@@ -15,7 +15,7 @@ class BodyReader(Protocol):
 
     @property
     def size(self) -> int | None:
-        """The declared size of the body, or None if it is unknown."""
+        """The declared size of the body, or None if it is unknown. For a body that is being compressed, it is an upper bound."""
         ...
 
     async def read_into(self, buffer: memoryview) -> int:
@@ -59,8 +59,8 @@ async def pieces_of(buffers: Iterable[Buffer]) -> AsyncIterator[Buffer]:
 
 async def with_head(source: BodyReader, size: int) -> tuple[BodyReader, int]:
     """Buffer up to `size` bytes of a body of unknown size. Return a reader of the whole body, and the buffered length."""
-    head = memoryview(bytearray(size))
-    count = await source.read_into(head) if size else 0
+    head = BUFFERS.take(size)
+    count = await source.read_into(head)
     if count < size:
         return PieceReader(count, pieces_of([head[:count]])), count
-    return PieceReader(None, pieces_of([head]), source), count
+    return PieceReader(source.size, pieces_of([head]), source), count

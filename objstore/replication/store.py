@@ -60,6 +60,7 @@ from objstore.replication.migration import (
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE, BlockRepair
 from objstore.replication.scheme import (
+    COPIED_BYTES_MAX,
     SMALL_BYTES_MAX,
 )
 from objstore.replication.upload import CopySource
@@ -67,6 +68,8 @@ from objstore.scheduling.costs import READ_BYTE_S
 from objstore.scheduling.memory import Hold
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
+from objstore.storage.aligned import ALIGNMENT_BYTES
+from objstore.storage.format import PREFIX_BYTES
 from objstore.tasks import gather
 
 __all__ = ["DOWNLOAD_BYTES", "READ_PIECE_BYTES", "BodyReader", "DataStore"]
@@ -147,6 +150,22 @@ class DataStore:
         return self._homes.schemes.for_size(
             size, is_reduced=is_reduced, large_above=self.copied_bytes_max
         )
+
+    def physical_bytes(self, size: int, *, is_reduced: bool) -> int:
+        """Return the space that the shard files of a new body take, in filesystem blocks of 4 KiB."""
+        scheme = self.scheme_of(size, is_reduced=is_reduced)
+        block_bytes = block_size_for(scheme, self._block_bytes, size)
+        count, rest = divmod(size, block_bytes)
+        whole, last = (
+            one and PREFIX_BYTES + -(-shard_bytes(scheme, one) // ALIGNMENT_BYTES) * ALIGNMENT_BYTES
+            for one in (block_bytes, rest)
+        )
+        return scheme.width * (count * whole + last)
+
+    @property
+    def scheme_thresholds(self) -> tuple[int, int]:
+        """The sizes at which a body can get another scheme than a shorter one."""
+        return COPIED_BYTES_MAX + 1, self.copied_bytes_max + 1
 
     def schemes_to_try(self, size: int, *, is_reduced: bool) -> list[Scheme]:
         """Return the scheme for a new body of this size, followed by its fallbacks."""

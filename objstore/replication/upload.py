@@ -14,7 +14,7 @@ from objstore.model.objects import Extent, Misplaced
 from objstore.replication.background import Pending
 from objstore.storage import Buffer
 
-__all__ = ["CopySource", "Upload"]
+__all__ = ["CopySource", "Upload", "transformed"]
 
 
 class CopySource(NamedTuple):
@@ -73,6 +73,17 @@ class Upload:
         """Return the extent of the blocks before the first one in flight."""
         size = self.size - sum(len(data) for _, data in self.pending)
         return msgspec.structs.replace(self.extent(), size=size)
+
+
+def transformed(extent: Extent, size: int, digest: bytes) -> Extent:
+    """Return the `CopySource.extent` for a write of the data in another form, which has this size and digest. It has no files."""
+    origin, part = origin_of(extent.data_id, extent.part)
+    number = int.from_bytes(origin) ^ int.from_bytes(digest[:10])
+    return msgspec.structs.replace(
+        extent,
+        size=size,
+        data_id=linked_data_id(origin, DataId(number.to_bytes(len(origin))), part),
+    )
 
 
 def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:

@@ -7,6 +7,8 @@ from typing import Final
 from objstore.model.limits import KIB, MIB
 
 __all__ = [
+    "COMPRESSED_BYTE_S",
+    "DECOMPRESSED_BYTE_S",
     "KEYS_PER_REQUEST",
     "KEY_S",
     "LONG_BYTES_MIN",
@@ -27,6 +29,8 @@ RECEIVED_BYTE_S: Final = 1.5e-3 / MIB
 WRITTEN_BYTE_S: Final = 1e-3 / MIB
 READ_BYTE_S: Final = 0.7e-3 / MIB
 """Reading, verifying and sending."""
+COMPRESSED_BYTE_S: Final = 2.5e-3 / MIB
+DECOMPRESSED_BYTE_S: Final = 1.4e-3 / MIB
 PARSED_BYTE_S: Final = 60e-3 / MIB
 ROW_S: Final = 4e-6
 """One entry of a listing."""

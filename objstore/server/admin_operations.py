@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from objstore.admin.activity import activity_operation, throttle_operations
 from objstore.admin.capacity import capacity_operation
 from objstore.admin.clock import clock_operations
+from objstore.admin.compression import CompressionApi
 from objstore.admin.drives import retire_operation
 from objstore.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.admin.history import history_operation
@@ -22,6 +23,7 @@ from objstore.admin.targets import TargetsApi
 from objstore.admin.tolerance import tolerance_operations
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
+from objstore.jobs.compress import CompressionRuns
 from objstore.jobs.metrics_history import History
 from objstore.membership.health_report import HealthReport
 from objstore.observability.rejections import Rejections
@@ -30,6 +32,7 @@ from objstore.server.client_load import NodeLoad
 from objstore.server.health import HealthMonitor
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
+from objstore.service.compression.savings import Surveyor
 from objstore.service.failed_events import FailedEvents
 from objstore.service.imports import ImportReports
 
@@ -103,9 +106,18 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
     names = path.gateway.directory, path.gateway.identities, path.gateway.registry
     yield from RateLimitsApi(*names).operations()
+    yield from _compression(path).operations()
     yield load_operation(load.usage, *names)
     yield from tolerance_operations(backend.tolerance_handler())
     yield from backend.admin_operations()
+
+
+def _compression(path: RequestPath) -> CompressionApi:
+    gateway, services = path.gateway, path.gateway.services
+    surveyor = Surveyor(gateway.catalog, services.reader, services.data_keys, path.parts.clock)
+    return CompressionApi(
+        gateway.registry, services.compression, surveyor, CompressionRuns(path.parts.control)
+    )
 
 
 def _rejections(path: RequestPath) -> Operation:

@@ -14,6 +14,7 @@ from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.bucket_recovery import BucketRecovery
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
+from objstore.jobs.compress import CompressionJob
 from objstore.jobs.contention import Contention
 from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.gauges import ImportGauges, RepairGauges
@@ -38,9 +39,11 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
+from objstore.replication.upload_margin import UploadMargin
 from objstore.server.backends.interface import Backend
 from objstore.server.healing import healing_jobs
 from objstore.server.request_path import RequestPath, object_delivery
+from objstore.service.compression.rewrite import BodyCompressor
 from objstore.service.imports import ImportReports
 from objstore.service.pitr.capacity import RestoreCapacity
 from objstore.service.pitr.master_keys import MasterKeyCheck
@@ -96,6 +99,7 @@ def node_jobs(
         ),
         _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
+        _compression_job(path),
         *_restore_jobs(path),
         _snapshot_job(path, pauses),
         _inventory_job(path),
@@ -154,6 +158,15 @@ def _ldap_jobs(path: RequestPath) -> Iterator[Job]:
     if path.gateway.ldap.is_enabled:
         users = path.gateway.ldap.users
         yield LdapRefreshJob(users.refresh, users.settings.ldap_refresh_s, path.parts.clock)
+
+
+def _compression_job(path: RequestPath) -> Job:
+    gateway, services, parts = path.gateway, path.gateway.services, path.parts
+    margin = UploadMargin(path.data)
+    compressor = BodyCompressor(
+        gateway.catalog, services.ingest, services.reader, margin, parts.ids, parts.clock
+    )
+    return CompressionJob(parts.control, gateway.registry, services.data_keys, compressor)
 
 
 def _snapshot_job(path: RequestPath, pauses: Pauses) -> Job:

@@ -20,7 +20,7 @@ from objstore.metadata.state_machine.completion import validate_completion
 from objstore.metadata.state_machine.records import PartHead
 from objstore.model.encryption import Encryption, EncryptionMode, EncryptionRequest
 from objstore.model.errors import InvariantError, NoSuchUpload
-from objstore.model.objects import BucketRecord, Part, PartsBody, Upload
+from objstore.model.objects import BucketRecord, Part, Upload
 from objstore.service.encryption import (
     DataKeys,
     require_signature,
@@ -83,7 +83,7 @@ class UploadCompleter:
         version = (await self._catalog.find(call.bucket, command.key, done.version_id)).version
         if version is None or version.encryption is None:
             return done, None
-        if not isinstance(version.body, PartsBody) or version.body.upload_id != command.upload_id:
+        if version.body.upload_id != command.upload_id:
             return done, None
         customer_key = None if sse is None else sse.customer_key
         if customer_key is not None or not _is_customer(version.encryption):

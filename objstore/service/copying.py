@@ -105,6 +105,10 @@ class StoredSource:
         self._read_bytes += filled
         return filled
 
+    async def release_buffers(self) -> None:
+        if self._running is not None:
+            await self._running.end()
+
     async def finish(self) -> BodyDigests:
         """Return the digests. Raises `UnreadableData` if the source ended early."""
         if self._result is None:

@@ -1,6 +1,6 @@
 """Ingest of request bodies: stores the data inline or on the drives and computes its digests.
 
-An encrypted body is digested as plaintext and stored as ciphertext, so nothing below this module sees plaintext.
+A body is digested as the client sent it, and then compressed and encrypted, so nothing below this module sees plaintext.
 
 Data on the drives is durable before any command refers to it. If the body is invalid or the command is rejected, the data is
 deleted. After an *unknown* outcome it is kept, because the commit may have happened.
@@ -8,22 +8,29 @@ deleted. After an *unknown* outcome it is kept, because the commit may have happ
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from concurrent.futures import Executor
+from functools import partial
 from types import TracebackType
 from typing import Final
 
 import msgspec
 
+from objstore.compression.frames import FRAME_BYTES
+from objstore.compression.streams import WORKING_BYTES, CompressingReader
 from objstore.encryption.cipher import DataKey, new_salt
 from objstore.encryption.streams import EncryptingReader
+from objstore.model.encryption import stored_size
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
 from objstore.model.limits import MIB
 from objstore.model.names import DataId, DriveId
-from objstore.model.objects import Extent, ExtentBody, InlineBody
-from objstore.replication.body_reader import BodyReader
+from objstore.model.objects import BucketRecord, Extent, ExtentBody, InlineBody
+from objstore.model.stored_form import Compression
+from objstore.replication.body_reader import BodyReader, with_head
 from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.scheduling.ticket import CURRENT
+from objstore.service.compression.policy import CompressionPolicy
 from objstore.service.ports import BodyDigests, BodySource, Buffer
 from objstore.tasks import shielded
 
@@ -33,6 +40,7 @@ _NEVER_TAKEN: Final = (SlowDown, StorageFull)
 """The `Unavailable` errors with a known outcome: the command was rejected before anything was stored."""
 _ENCRYPTING_BYTES: Final = 5 * MIB // 4
 """The plaintext that an encrypted upload holds beside its blocks."""
+_PREFETCHED_BLOCKS: Final = 16
 DISCARD_S: Final = 5.0
 """How long a rejected request waits for the deletion of its data before it leaves that to the sweep."""
 
@@ -50,21 +58,31 @@ class Ingested(msgspec.Struct, frozen=True, gc=False):
     digests: BodyDigests
     etag: str
     salt: bytes
+    compression: Compression | None
 
 
 class Ingest:
     """Stores request bodies inline or on the drives."""
 
     def __init__(
-        self, data: DataStore, *, inline_bytes_max: int, default_class: str = STANDARD
+        self,
+        data: DataStore,
+        compression: CompressionPolicy,
+        pool: Executor,
+        *,
+        inline_bytes_max: int,
+        default_class: str = STANDARD,
     ) -> None:
         self.default_class = default_class
         """The storage class of a request that names none."""
         self.data = data
+        self.compression = compression
+        self.pool = pool
         self.inline_bytes_max = inline_bytes_max
 
     def taken(
         self,
+        bucket: BucketRecord,
         source: BodySource,
         data_id: DataId,
         part: int = 0,
@@ -77,7 +95,18 @@ class Ingest:
         The data is deleted if the commit is rejected. It is kept after success, and after `Unavailable` or a cancellation, whose
         outcome is unknown.
         """
-        return _Ingestion(self, source, data_id, part, storage_class == REDUCED, key)
+        return _Ingestion(self, bucket, source, data_id, part, storage_class == REDUCED, key)
+
+    def padded(self, length: int, original: int, *, is_reduced: bool, is_encrypted: bool) -> int:
+        """Return the length from `length` to `original` that takes the least space on the drives.
+
+        Short bodies get a scheme with more overhead. With 4+2, 500 KiB become three copies, which exceed the shards of 600 KiB.
+        """
+        longer = [min(one, original) for one in self.data.scheme_thresholds if one > length]
+        physical = partial(self.data.physical_bytes, is_reduced=is_reduced)
+        return min(
+            [length, *longer], key=lambda one: physical(stored_size(one) if is_encrypted else one)
+        )
 
     async def discard(self, extent: Extent) -> None:
         """Delete unreferenced data, even if the caller has been cancelled."""
@@ -88,6 +117,7 @@ class _Ingestion(msgspec.Struct):
     """The context manager of one body. An inline body that has already arrived never suspends it."""
 
     ingest: Ingest
+    bucket: BucketRecord
     source: BodySource
     data_id: DataId
     part: int
@@ -98,21 +128,51 @@ class _Ingestion(msgspec.Struct):
 
     async def __aenter__(self) -> Ingested:
         source, key, limit = self.source, self.key, self.ingest.inline_bytes_max
-        stored: BodySource | EncryptingReader = source
-        salt = b""
+        stored: BodySource | CompressingReader | EncryptingReader = source
+        salt, encoder = b"", None
+        is_compressed = await self.ingest.compression.covers(
+            self.bucket, is_encrypted=key is not None
+        )
+        if key is not None or (is_compressed and (source.size or MIB) > limit):
+            memory = _ENCRYPTING_BYTES * (key is not None) + WORKING_BYTES * is_compressed
+            await CURRENT.get().reserve(min(2 * (source.size or MIB), memory))
+        if is_compressed:
+            stored = self._compressing()
+            encoder = stored.encoder
         if key is not None:
             salt = new_salt() if self.part else b""
-            stored = EncryptingReader(source.read, source.size, key.chunks(self.part, salt))
-            await CURRENT.get().reserve(min(2 * (source.size or MIB), _ENCRYPTING_BYTES))
+            stored = EncryptingReader(stored.read, source.size, key.chunks(self.part, salt))
         size = stored.size
         head = await stored.read(limit + 1) if size is None or size <= limit else None
         body: InlineBody | ExtentBody
-        if head is not None and len(head) <= limit:
+        # Only a small original is inline, so that decoding a catalog row takes little time and memory.
+        if head is not None and max(len(head), encoder.original_bytes if encoder else 0) <= limit:
             body, digests = InlineBody(bytes(head)), await source.finish()
         else:
-            body, digests = await self._write(stored if head is None else _Continued(head, stored))
+            rest = stored if head is None else _Continued(head, stored)
+            body, digests = await self._write(await self._measured(rest) if encoder else rest)
         etag = digests.md5.hex() if key is None else key.etag(digests.md5)
-        return Ingested(body, digests, etag, salt)
+        return Ingested(body, digests, etag, salt, encoder.compression if encoder else None)
+
+    def _compressing(self) -> CompressingReader:
+        ingest, ticket = self.ingest, CURRENT.get()
+        padding = partial(
+            ingest.padded, is_reduced=self.is_reduced, is_encrypted=self.key is not None
+        )
+        reader = CompressingReader(self.source, ingest.pool, padding)
+        if ticket.prefetch is not None:
+            ticket.prefetch = partial(_prefetch_rest, ticket.prefetch, reader)
+        return reader
+
+    async def _measured(self, body: BodyReader) -> BodyReader:
+        """Read enough of a compressed body to know its scheme, if that depends on how much it shrinks."""
+        data, size = self.ingest.data, body.size
+        schemes = partial(data.schemes_to_try, is_reduced=self.is_reduced)
+        if size is None or all(
+            schemes(min(one, size)) == schemes(1) for one in data.scheme_thresholds
+        ):
+            return body
+        return (await with_head(body, min(size, data.copied_bytes_max + FRAME_BYTES)))[0]
 
     async def __aexit__(
         self,
@@ -137,6 +197,13 @@ class _Ingestion(msgspec.Struct):
         except BaseException:
             await self.ingest.discard(extent)
             raise
+
+
+async def _prefetch_rest(
+    prefetch: Callable[[int], Awaitable[bool]], reader: CompressingReader, size: int
+) -> bool:
+    """A compressed block can need any amount of input. So it depends on the client's pace until the whole body has arrived."""
+    return reader.unread <= _PREFETCHED_BLOCKS * size and await prefetch(reader.unread)
 
 
 class _Continued:

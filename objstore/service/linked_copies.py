@@ -29,7 +29,6 @@ from objstore.model.objects import (
     ExtentBody,
     ObjectVersion,
     Part,
-    PartsBody,
     Upload,
     new_version,
 )
@@ -37,6 +36,7 @@ from objstore.s3.inputs import CopyObjectInput, NewObject
 from objstore.s3.storage_class import REDUCED
 from objstore.service.attributes import resolve_attributes
 from objstore.service.encryption import DataKeys, shown_checksum, stored_version
+from objstore.service.ingest import Ingest
 from objstore.service.linking import Linker, extents_of
 from objstore.service.ports import Call, Ids
 from objstore.service.reading import slices
@@ -70,14 +70,14 @@ class LinkedCopies:
         linker: Linker,
         ids: Ids,
         keys: DataKeys,
-        default_class: str,
+        ingest: Ingest,
     ) -> None:
         self._catalog = catalog
         self._writes = writes
         self._linker = linker
         self._ids = ids
         self._keys = keys
-        self._default_class = default_class
+        self._ingest = ingest
 
     async def source_address(
         self, call: Call, request: CopyObjectInput, opened: OpenedSource
@@ -103,7 +103,7 @@ class LinkedCopies:
     ) -> tuple[ObjectVersion, Written] | None:
         """Return the proposed version and the catalog's result."""
         source, bucket, ids = opened.version, call.bucket, self._ids
-        is_multipart = isinstance(source.body, PartsBody) or "-" in source.etag
+        is_multipart = source.body.upload_id is not None or "-" in source.etag
         if is_multipart and source.size <= MERGED_BYTES_MAX:
             return None
         if not _keeps_ciphertext(request, source, await self._keys.choose(bucket, new.sse)):
@@ -111,9 +111,16 @@ class LinkedCopies:
         parts = await self._linker.parts_of(opened.bucket, source)
         if parts is None or not (extents := extents_of(source, parts)):
             return None
+        is_compressed = source.compression or any(part.compression for part in parts)
+        if (
+            is_compressed
+            and opened.key
+            and not await self._ingest.compression.covers(bucket, is_encrypted=True)
+        ):
+            return None
         checksum = _full_checksum(opened, parts, algorithm)
         writer = call.identity.canonical_id
-        attributes = resolve_attributes(new, bucket, writer, self._default_class)
+        attributes = resolve_attributes(new, bucket, writer, self._ingest.default_class)
         if checksum is None or not await self._linker.is_enabled():
             return None
         key = opened.key and await self._keys.create(bucket, new.sse, call.identity, opened.key)
@@ -134,6 +141,7 @@ class LinkedCopies:
                 size=source.size,
                 etag=source.etag,
                 body=body,
+                compression=source.compression,
                 checksum=checksum,
             )
             command = CopyVersion(
@@ -154,7 +162,7 @@ class LinkedCopies:
         if upload.encryption is not None or opened.version.encryption is not None:
             return None
         part = await self._whole_part(opened, *span)
-        if part is None or not isinstance(part.body, ExtentBody) or not part.crc64nvme:
+        if part is None or part.body.extent is None or not part.crc64nvme:
             return None
         algorithm, checksum = upload.checksum_algorithm, None
         if algorithm is ChecksumAlgorithm.CRC64NVME:
@@ -170,7 +178,9 @@ class LinkedCopies:
             if linked is None:
                 return None
             body = ExtentBody(linked.extents[0])
-            part = Part(number, part.size, part.etag, call.now, body, checksum, part.crc64nvme)
+            part = replace(
+                part, number=number, last_modified=call.now, body=body, checksum=checksum
+            )
             command = PutPart(
                 op_id=self._ids.op(),
                 at=call.now,
@@ -185,12 +195,22 @@ class LinkedCopies:
     async def _whole_part(self, opened: OpenedSource, start: int, length: int) -> Part | None:
         """An object without parts counts as one part."""
         source, body = opened.version, opened.version.body
-        if not isinstance(body, PartsBody):
+        if body.upload_id is None:
             checksum = source.checksum
             if length != source.size or checksum is None or not _MD5.fullmatch(source.etag):
                 return None
             crc = checksum.digest if checksum.algorithm is ChecksumAlgorithm.CRC64NVME else b""
-            return Part(0, length, source.etag, source.last_modified, body, checksum, crc)
+            return Part(
+                0,
+                length,
+                source.etag,
+                source.last_modified,
+                body,
+                checksum,
+                crc,
+                b"",
+                source.compression,
+            )
         first = next(slices(body, start, length), None)
         if first is None or first.start or first.length != length:
             return None

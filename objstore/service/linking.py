@@ -56,9 +56,9 @@ class Duplicate:
         extents = iter(self.extents)
 
         def renewed(body: InlineBody | ExtentBody) -> InlineBody | ExtentBody:
-            return ExtentBody(next(extents)) if isinstance(body, ExtentBody) else body
+            return ExtentBody(next(extents)) if body.extent is not None else body
 
-        if not isinstance(source.body, PartsBody):
+        if source.body.upload_id is None:
             return renewed(source.body), ()
         new_parts = tuple(replace(part, body=renewed(part.body)) for part in parts)
         return PartsBody(ids.upload(now), source.body.runs), new_parts
@@ -82,7 +82,7 @@ class Linker:
     async def parts_of(self, bucket: BucketRecord, version: ObjectVersion) -> list[Part] | None:
         """Return the parts of an object with their inline bytes, or None if it has been deleted meanwhile."""
         body, catalog = version.body, self._catalog
-        if not isinstance(body, PartsBody):
+        if body.upload_id is None:
             return []
         found = await catalog.list_parts(
             bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
@@ -90,7 +90,7 @@ class Linker:
         parts = list(found)
         try:
             for index, part in enumerate(found):
-                if isinstance(part.body, InlineBody):
+                if part.body.extent is None:
                     (parts[index],) = await catalog.find_parts(
                         bucket, version.key, body.upload_id, [part.number]
                     )
@@ -170,4 +170,4 @@ class Linker:
 
 def extents_of(version: ObjectVersion, parts: Sequence[Part]) -> list[Extent]:
     bodies = (version.body, *(part.body for part in parts))
-    return [body.extent for body in bodies if isinstance(body, ExtentBody)]
+    return [body.extent for body in bodies if body.extent is not None]

@@ -76,6 +76,9 @@ class _SmallBody:
     async def read_into(self, buffer: memoryview) -> int:
         return self._stream.readinto(buffer)
 
+    async def release_buffers(self) -> None:
+        """Nothing is hashed from the caller's buffers."""
+
     async def finish(self) -> BodyDigests:
         return BodyDigests(self.size, digest_of(ChecksumAlgorithm.MD5, self._data), self._values)
 

@@ -272,7 +272,7 @@ class MultipartService:
         # Each attempt gets a new data ID, so that a replaced part cannot be confused with its successor.
         data_id = self._ids.data(call.now)
         async with self._ingest.taken(
-            source, data_id, number, storage_class=upload.storage_class, key=key
+            call.bucket, source, data_id, number, storage_class=upload.storage_class, key=key
         ) as taken:
             part = Part(
                 number=number,
@@ -283,6 +283,7 @@ class MultipartService:
                 checksum=None if algorithm is None else taken.digests.full_object(algorithm),
                 crc64nvme=taken.digests.values[ChecksumAlgorithm.CRC64NVME],
                 salt=taken.salt,
+                compression=taken.compression,
             )
             command = PutPart(
                 op_id=self._ids.op(),

@@ -33,7 +33,6 @@ from objstore.model.objects import (
     Conditions,
     ObjectVersion,
     Part,
-    PartsBody,
 )
 from objstore.s3 import conditional, ranges
 from objstore.s3.configurations.object_lock import has_object_lock
@@ -216,7 +215,7 @@ class ObjectService:
         parts: Sequence[Part] | None = None
         is_truncated = False
         body = version.body
-        if isinstance(body, PartsBody):
+        if body.upload_id is not None:
             found = await self._catalog.list_parts(
                 call.bucket,
                 request.key,
@@ -231,7 +230,7 @@ class ObjectService:
             version=shown_version(version, key),
             version_id=shown_id(state.versioning, version.version_id),
             attributes=request.attributes,
-            parts_count=body.parts_count if isinstance(body, PartsBody) else None,
+            parts_count=body.parts_count or None,
             parts=parts,
             max_parts=request.max_parts,
             part_number_marker=request.part_number_marker,
@@ -284,10 +283,10 @@ class ObjectService:
     ) -> _Span:
         """Find a part by its position (s3 rules 4.2.5 to 4.2.7, 3.4.4)."""
         body = version.body
-        count = body.parts_count if isinstance(body, PartsBody) else _SINGLE_PART
+        count = body.parts_count or _SINGLE_PART
         if position > count:
             raise InvalidPartNumber(actual_part_count=count, part_number_requested=position)
-        if not isinstance(body, PartsBody):
+        if body.upload_id is None:
             return _Span(0, version.size, is_partial=True, checksum=version.checksum)
         start, size, number = part_span(body, position)
         rows = await self._catalog.find_parts(bucket, version.key, body.upload_id, [number])

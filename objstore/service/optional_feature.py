@@ -21,17 +21,21 @@ _LEVEL_AGAIN_S: Final = 2.0
 class OptionalFeature:
     """Caches whether a feature is available."""
 
-    def __init__(self, gate: FeatureGate, feature: Feature) -> None:
+    def __init__(self, gate: FeatureGate, feature: Feature, *, raises_level: bool = False) -> None:
+        """`raises_level` is for a feature that the operator has asked for."""
+        self._raises_level = raises_level
         self._gate = gate
         self._feature = feature
         self._is_enabled = False
         self._disabled_until_s = 0.0
 
     async def is_enabled(self, *, is_fresh: bool = False) -> bool:
-        """This never raises the feature level of an upgraded store, because that would prevent a rollback."""
+        """By default, this does not raise the feature level of an upgraded store, because that would prevent a rollback."""
         if not self._is_enabled and (is_fresh or monotonic() >= self._disabled_until_s):
             with suppress(ObjstoreError, TimeoutError):
                 async with asyncio.timeout(_LEVEL_S):
+                    if self._raises_level:
+                        await self.enable()
                     self._is_enabled |= await self._gate.is_available(self._feature)
             self._disabled_until_s = monotonic() + _LEVEL_AGAIN_S
         return self._is_enabled

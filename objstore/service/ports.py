@@ -88,9 +88,13 @@ class BodySource(Protocol):
     async def read_into(self, buffer: memoryview) -> int:
         """Fill a buffer and return the number of bytes read, which is smaller than the buffer only at the end of the body.
 
-        Raises the same errors as `read`. The buffer must not change until `finish` returns, because it may still be being
-        hashed.
+        Raises the same errors as `read`. The buffer must not change until `finish` or `release_buffers` returns, because it
+        may still be being hashed.
         """
+        ...
+
+    async def release_buffers(self) -> None:
+        """Wait until all bytes that have been read are hashed."""
         ...
 
     async def finish(self) -> BodyDigests:

@@ -1,4 +1,4 @@
-"""Object data reads: maps a byte range of a version to its parts, and streams and decrypts them.
+"""Object data reads: maps a byte range of a version to its parts, and streams, decrypts and decompresses them.
 
 The parts of a multipart object are located by their size runs (`PartsBody`), so a range in the middle of 10,000 parts loads only
 the rows of the parts that it covers.
@@ -9,9 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing
+from functools import partial
+from typing import assert_never
 
 from msgspec import Struct
 
+from objstore.compression.frames import decompress_whole
+from objstore.compression.streams import WORKING_BYTES, decompressed
 from objstore.encryption.cipher import ChunkCipher, DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.metadata.catalog import Catalog
@@ -19,6 +23,7 @@ from objstore.model.errors import InvalidPart, InvariantError, Unavailable, Unre
 from objstore.model.limits import MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import (
+    Body,
     BucketRecord,
     ExtentBody,
     InlineBody,
@@ -26,6 +31,7 @@ from objstore.model.objects import (
     Part,
     PartsBody,
 )
+from objstore.model.stored_form import StoredForm
 from objstore.replication.store import DOWNLOAD_BYTES, DataStore
 from objstore.scheduling.costs import LONG_BYTES_MIN, READ_BYTE_S, ROW_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT
@@ -80,7 +86,7 @@ def part_span(body: PartsBody, position: int) -> tuple[int, int, int]:
 
 
 class ObjectReader:
-    """Reads verified plaintext of stored versions. `key` is the data key of the version if it is encrypted, else None."""
+    """Reads the verified original bytes of stored versions. `key` is the data key of the version if it is encrypted."""
 
     def __init__(self, catalog: Catalog, data: DataStore) -> None:
         self._catalog = catalog
@@ -90,8 +96,8 @@ class ObjectReader:
         """Wait until a request may read so many bytes. Return whether it should look the version up again. Raises `SlowDown`."""
         if length <= SMALL_BYTES_MAX:
             return False
-        memory_bytes = DOWNLOAD_BYTES if length > MIB else 0
-        if isinstance(version.body, PartsBody):
+        memory_bytes = WORKING_BYTES if version.compression else DOWNLOAD_BYTES * (length > MIB)
+        if version.body.upload_id is not None:
             memory_bytes = (
                 DOWNLOAD_BYTES + _PART_BYTES * version.body.parts_count * length // version.size
             )
@@ -104,14 +110,25 @@ class ObjectReader:
     ) -> Buffer | None:
         """Return the bytes if they are inline or one piece on the drives, else None."""
         body = version.body
-        if isinstance(body, PartsBody):
+        if body.upload_id is not None:
             return None if length else b""
+        form = _checked_form(version)
+        if (compression := form.compression) is None:
+            return await self._decrypted_at_once(body, form, start, length, key)
+        if form.size > SMALL_BYTES_MAX:
+            return None
+        stored = await self._decrypted_at_once(body, form, 0, compression.size, key)
+        return stored and decompress_whole(stored, compression, form.size)[start : start + length]
+
+    async def _decrypted_at_once(
+        self, body: Body, form: StoredForm, start: int, length: int, key: DataKey | None
+    ) -> Buffer | None:
         decryptor = None
-        if version.encryption is not None:
-            decryptor = RangeDecryptor(_required(key).chunks(), version.size, start, length)
+        if form.is_encrypted:
+            decryptor = RangeDecryptor(_cipher(form, key), form.compressed_size, start, length)
             start, length = decryptor.stored_start, decryptor.stored_length
         stored: Buffer | None
-        if isinstance(body, InlineBody):
+        if body.extent is None:
             data = body.data
             stored = data if length == len(data) else memoryview(data)[start : start + length]
         else:
@@ -130,15 +147,11 @@ class ObjectReader:
 
         The first piece is verified before this returns, so that `UnreadableData` can still become an error response.
         """
-        if version.encryption is not None:
-            key = _required(key)
         body = version.body
-        if isinstance(body, PartsBody):
+        if body.upload_id is not None:
             pieces = self._parts(bucket, version.key, body, list(slices(body, start, length)), key)
         else:
-            pieces = self._range(
-                body, version.size, start, length, None if key is None else key.chunks()
-            )
+            pieces = self.stream(version, start, length, key)
         first = await anext(pieces, None)
         if first is None and length:
             raise UnreadableData("object data is shorter than its metadata states")
@@ -154,34 +167,39 @@ class ObjectReader:
     ) -> AsyncGenerator[Buffer, None]:
         parts = await self._find_parts(bucket, name, body.upload_id, wanted)
         for span in wanted:
-            part = parts[span.number]
-            cipher = None if key is None else key.chunks(span.number, part.salt)
-            stream = self._range(part.body, part.size, span.start, span.length, cipher)
+            stream = self.stream(parts[span.number], span.start, span.length, key)
             async with aclosing(stream) as pieces:
                 async for piece in pieces:
                     yield piece
 
-    def _range(
-        self,
-        body: InlineBody | ExtentBody,
-        size: int,
-        start: int,
-        length: int,
-        cipher: ChunkCipher | None,
+    def stream(
+        self, record: ObjectVersion | Part, start: int, length: int, key: DataKey | None
     ) -> AsyncGenerator[Buffer, None]:
-        """Return a stream of a range of one write, whose plaintext has `size` bytes."""
-        if cipher is None:
-            return self._stored(body, start, length)
-        decryptor = RangeDecryptor(cipher, size, start, length)
-        stored = self._stored(body, decryptor.stored_start, decryptor.stored_length)
-        return decryptor.stream(stored)
+        """Return a stream of a range of one write: a part, or an object without parts."""
+        form = _checked_form(record)
+        read = partial(self._stored, record.body)
+        if form.is_encrypted:
+            read = partial(self._decrypted, record.body, form.compressed_size, _cipher(form, key))
+        if form.compression is None:
+            return read(start, length)
+        return decompressed(read, form.compression, form.size, start, length)
 
-    def _stored(
-        self, body: InlineBody | ExtentBody, start: int, length: int
+    def _decrypted(
+        self, body: Body, size: int, cipher: ChunkCipher, start: int, length: int
     ) -> AsyncGenerator[Buffer, None]:
-        if isinstance(body, ExtentBody):
-            return self._data.read(body.extent, start, length)
-        return one_piece(memoryview(body.data)[start : start + length])
+        decryptor = RangeDecryptor(cipher, size, start, length)
+        return decryptor.stream(self._stored(body, decryptor.stored_start, decryptor.stored_length))
+
+    def _stored(self, body: Body, start: int, length: int) -> AsyncGenerator[Buffer, None]:
+        match body:
+            case ExtentBody():
+                return self._data.read(body.extent, start, length)
+            case InlineBody():
+                return one_piece(memoryview(body.data)[start : start + length])
+            case PartsBody():
+                raise InvariantError("a multipart object has no bytes of its own")
+            case _:
+                assert_never(body)
 
     async def _find_parts(
         self,
@@ -214,10 +232,18 @@ async def one_piece(data: Buffer) -> AsyncGenerator[Buffer, None]:
     yield data
 
 
-def _required(key: DataKey | None) -> DataKey:
+def _checked_form(record: ObjectVersion | Part) -> StoredForm:
+    """A copy that has lost a field of its source's record must fail, instead of returning encoded bytes."""
+    form, body = record.form, record.body
+    if form.stored_size != (len(body.data) if body.extent is None else body.extent.size):
+        raise UnreadableData("the length of the object's data does not match its metadata")
+    return form
+
+
+def _cipher(form: StoredForm, key: DataKey | None) -> ChunkCipher:
     if key is None:
         raise InvariantError("an encrypted version is read without its key")
-    return key
+    return key.chunks(form.part, form.salt)
 
 
 async def _resumed(

@@ -74,6 +74,7 @@ TRAITS = {
     "ForgetGarbage": "frees_space",
     "MoveShards": "",
     "ReplaceExtent": "",
+    "CompressInline": "needs_space",
     "RaiseFence": "",
     "ApplyLifecycle": "frees_space",  # It visits parts if its entry is an upload.
     "TransitionVersion": "visits_parts",

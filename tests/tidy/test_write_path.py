@@ -33,6 +33,7 @@ SERVER_COMMANDS = {
         "ForgetGarbage",
         "MoveShards",
         "ReplaceExtent",
+        "CompressInline",
         "RaiseFence",
         "AdvanceLog",
         "MarkReplication",

@@ -13,6 +13,7 @@ import msgspec
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
 from objstore.api.minio import (
+    configuration,
     groups,
     kms,
     ldap,
@@ -55,7 +56,17 @@ __all__ = ["ROUTES", "MinioAdminApi"]
 _PREFIX: Final = "/minio/admin/v3/"
 ROUTES: Final = {
     (route.method, urljoin(_PREFIX, route.path)): route
-    for module in (users, groups, policies, service_accounts, ldap, store, kms, remote_targets)
+    for module in (
+        users,
+        groups,
+        policies,
+        service_accounts,
+        ldap,
+        store,
+        kms,
+        remote_targets,
+        configuration,
+    )
     for route in module.ROUTES
 }
 _ATTEMPTS: Final = 8
@@ -149,8 +160,8 @@ class MinioAdminApi:
         )
         result = await _serve(route, request.named(route.action))
         if result is None:
-            return Reply(route.status, [])
-        content = msgspec.json.encode(result)
+            return Reply(route.status, [*route.headers])
+        content = result if isinstance(result, bytes) else msgspec.json.encode(result)
         if route.encrypts:
             content = encrypt(key or await self._derive(secret, None), content)
         return Reply(route.status, [_JSON], content)

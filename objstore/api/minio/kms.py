@@ -6,14 +6,8 @@ from typing import Any, Final
 
 from objstore.api.minio.request import AdminRequest, Route
 from objstore.encryption.key_service import KeyService
-from objstore.iam.errors import Denied
-from objstore.iam.permission import question_of
-from objstore.iam.records import account_named
-from objstore.iam.resources import ANY_RESOURCE
 from objstore.model.errors import KmsUnavailable, MasterKeyUnavailable
-from objstore.policy.decision import decide
 from objstore.s3.dates import iso_date
-from objstore.service.identities import ROOT
 
 __all__ = ["ROUTES"]
 
@@ -21,9 +15,7 @@ _LIST: Final = "objstore:ListMasterKeys"
 
 
 def _authorized(request: AdminRequest, action: str) -> KeyService:
-    rights = request.call.caller.rights(account_named(ROOT))
-    if not decide(question_of(request.call, action, ANY_RESOURCE), rights).is_allowed:
-        raise Denied(f"This request needs {action}.")
+    request.require_on_store(action)
     return request.backend.keys
 
 

@@ -15,13 +15,17 @@ from objstore.iam.errors import Denied, ValidationError
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import own_user_name, resolve_entity
 from objstore.iam.parameters import Parameters
-from objstore.iam.permission import require
+from objstore.iam.permission import question_of, require
 from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Entity, Kind
+from objstore.iam.records import Entity, Kind, account_named
+from objstore.iam.resources import ANY_RESOURCE
 from objstore.metadata.catalog import Catalog
 from objstore.model.distinguished_names import is_dn
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
+from objstore.policy.decision import decide
+from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.identities import ROOT
 from objstore.service.registry import BucketRegistry
 from objstore.service.replication_rules import ReplicationRules
 from objstore.service.targets import TargetRegistry
@@ -65,6 +69,7 @@ class Backend(NamedTuple):
     clock: Clock
     host_id: bytes
     ldap: LdapAccess
+    compression: CompressionPolicy
 
 
 @dataclass(frozen=True)
@@ -128,6 +133,12 @@ class AdminRequest:
     async def require(self, action: str, **parameters: str) -> None:
         """Raise `Denied` unless the caller may send this IAM request."""
         await require(self.with_parameters(**parameters), self.directory, f"iam:{action}")
+
+    def require_on_store(self, action: str) -> None:
+        """Raise `Denied` unless the caller has an `objstore:` permission, which belongs to root's account."""
+        rights = self.call.caller.rights(account_named(ROOT))
+        if not decide(question_of(self.call, action, ANY_RESOURCE), rights).is_allowed:
+            raise Denied(f"This request needs {action}.")
 
     async def may(self, action: str, **parameters: str) -> bool:
         """Tell whether the caller may send this IAM request."""
@@ -194,9 +205,11 @@ class Route(NamedTuple):
     action: str
     """MinIO's name for it in policies, without `admin:`."""
     serve: Callable[[AdminRequest], Awaitable[Any]]
-    """Returns the JSON response, or None for an empty one. It runs again after a concurrent change."""
+    """Returns the JSON response, its bytes, or None for an empty one. It runs again after a concurrent change."""
     decrypts: bool = False
     encrypts: bool = False
     status: int = 200
     is_on_bucket: bool = False
     """The query parameter `bucket` names its resource."""
+    headers: Sequence[tuple[bytes, bytes]] = ()
+    """For an empty response."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final, get_args
 
 import click
@@ -11,9 +11,8 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.options import Parsed, command_group, option_group
-from objstore.cli.output import echo_response, format_size
+from objstore.cli.output import echo_response, format_size, table
 from objstore.config.quantities import parse_size
-from objstore.config.text import printable
 from objstore.model.rate_limits import SubjectKind
 
 __all__ = ["limit", "top"]
@@ -133,9 +132,7 @@ async def top(client: api.Client, *, rows: int, is_json: bool) -> None:
         heads = ("ACCOUNT", "REQUESTS/S", "BYTES/S", "TIME", "WAIT", "REJECTED/S")
         tenants = [(f"{one.kind} {one.name}", *_load_cells(one)) for one in load.tenants]
         buckets = [(one.name, *_load_cells(one)) for one in load.buckets]
-        lines = list(
-            _table([("TENANT", *heads), *tenants, ("",) * 7, ("BUCKET", *heads), *buckets])
-        )
+        lines = list(table([("TENANT", *heads), *tenants, ("",) * 7, ("BUCKET", *heads), *buckets]))
     lines += [f"Node {node} did not respond, so its requests are missing." for node in load.silent]
     echo_response(load, lines, is_json=is_json)
 
@@ -151,13 +148,4 @@ def _limit_lines(limits: Sequence[api.SubjectLimit]) -> list[str]:
     for one in limits:
         size = format_size(one.bytes_per_s) if one.bytes_per_s else _NONE
         rows.append((f"{one.kind} {one.name}", one.account, str(one.requests_per_s or _NONE), size))
-    return list(_table(rows))
-
-
-def _table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    """Align two columns of names to the left, and the figures to the right."""
-    cells = [list(map(printable, row)) for row in rows]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    for name, account, *figures in cells:
-        left = name.ljust(widths[0]), account.ljust(widths[1])
-        yield "  ".join((*left, *map(str.rjust, figures, widths[2:]))).rstrip()
+    return list(table(rows))

@@ -12,6 +12,7 @@ from objstore.admin.bucket_replication import DestinationStatus, ReplicationRepo
 from objstore.admin.capacity import Capacity
 from objstore.admin.changes import Changes
 from objstore.admin.clock import ClockStatus
+from objstore.admin.compression import BucketCompression, CompressionSavings, StoreCompression
 from objstore.admin.drives import RetirePlan
 from objstore.admin.explain import Explanation
 from objstore.admin.history import History

@@ -29,6 +29,7 @@ from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
 from objstore.config.volumes import has_minio_data, volume_of
 from objstore.importer.minio.activity import require_stopped
+from objstore.importer.minio.configuration import stored_compression
 from objstore.importer.minio.installation import open_installation
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.report import describe
@@ -36,10 +37,12 @@ from objstore.model.import_progress import ImportProgress
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 from objstore.model.startup import StartupError
+from objstore.model.stored_form import CompressionSetting
 from objstore.observability.health import Readiness
 from objstore.outbound.s3 import S3Endpoint
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
+from objstore.service.compression.policy import CompressionPolicy
 from objstore.tasks import background
 
 __all__ = ["import_volumes"]
@@ -65,7 +68,10 @@ async def import_volumes(settings: Settings, readiness: Readiness, *, ignore_eta
         buckets=buckets, fingerprints=found, stamp=before, installation=installation.id
     )
     readiness.step = "importing from MinIO"
-    while cause := await _attempt(settings, readiness, drives, source, ignore_etags=ignore_etags):
+    compression = await asyncio.to_thread(stored_compression, installation)
+    while cause := await _attempt(
+        settings, readiness, drives, source, compression, ignore_etags=ignore_etags
+    ):
         _log.warning("minio_import_restarted", cause=cause)
         await asyncio.to_thread(discard, settings.storage.dirs)
 
@@ -91,6 +97,7 @@ async def _attempt(
     readiness: Readiness,
     drives: MinioDrives,
     source: ImportRecord,
+    compression: CompressionSetting,
     *,
     ignore_etags: bool,
 ) -> str:
@@ -104,6 +111,7 @@ async def _attempt(
         report.parent.mkdir(mode=0o700, exist_ok=True)
         await save_record(node.control, source)
         await node.control.put(STRIP_SLASHES_KEY, b"")
+        await CompressionPolicy(node.control).set_default(compression)
         volumes = [*map(str, drives.paths)]
         job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags)
         last = await _run(job, readiness)

@@ -17,7 +17,7 @@ from objstore.config.text import decode, plain, unquoted
 from objstore.model.key_ids import KEY_NAME_RULE, is_key_name
 from objstore.model.startup import StartupError
 
-__all__ = ["MinioVariables", "parse_env_file"]
+__all__ = ["SWITCHES", "MinioVariables", "parse_env_file"]
 
 _SECRETS: Final = Path("/run/secrets")
 """A relative name in a `_FILE` variable refers to a Docker secret."""
@@ -30,6 +30,7 @@ _KEY_PAIRS: Final = (
 _BITNAMI_CERTS: Final = "/certs"
 _ON: Final = frozenset({"on", "true", "yes", "1", "enabled"})
 _OFF: Final = frozenset({"off", "false", "no", "0", "disabled"})
+SWITCHES: Final = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
 _METRICS_AUTH: Final = {"": "", "jwt": "all", "public": "none"}
 _ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
 _KMS_VARIABLES: Final = frozenset(
@@ -156,6 +157,7 @@ class MinioVariables:
             **{name: value for name, value in optional.items() if value},
             **self.root_keys(),
             **self._kms(),
+            **self._compression(),
         }
 
     def require_supported(self) -> None:
@@ -220,6 +222,18 @@ class MinioVariables:
             settings |= {"kms_secret_key": Secret(value), "kms_default_key": name}
         return settings
 
+    def _compression(self) -> dict[str, Any]:
+        """The lists of extensions and content types stay unread, because the content decides."""
+        switches = ("MINIO_COMPRESSION_ENABLE", "MINIO_COMPRESS_ENABLE", "MINIO_COMPRESS")
+        if not (switch := next(filter(self.text, switches), "")):
+            return {}
+        opt_ins = ("MINIO_COMPRESSION_ALLOW_ENCRYPTION", "MINIO_COMPRESS_ALLOW_ENCRYPTION")
+        opt_in = next(filter(self.text, opt_ins), opt_ins[0])
+        return {
+            "compression": "on" if self.is_on(switch) else "off",
+            "compress_encrypted": self.is_on(opt_in, default="off"),
+        }
+
     def _duration_s(self, name: str) -> float:
         try:
             return parse_duration(self.text(name) or "0")
@@ -228,7 +242,7 @@ class MinioVariables:
 
     def is_on(self, name: str, default: str = "on") -> bool:
         word = self.text(name).lower() or default
-        if word not in _ON | _OFF:
+        if word not in SWITCHES:
             raise StartupError(f"{name}: {word!r} is neither `on` nor `off`")
         return word in _ON
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from objstore.config.setting_table import Kind, per_node, shared
 from objstore.model.limits import INLINE_BYTES_ALONE, INLINE_BYTES_MAX, KIB, MIB
+from objstore.model.stored_form import CompressionSetting
 
 __all__ = ["StorageSettings"]
 
@@ -74,6 +75,19 @@ class StorageSettings:
         default=False,
         flag="",
         danger="What has failed is missing from the store, and no later start imports it.",
+    )
+    compression: str = per_node(
+        Kind.CHOICE,
+        "Compress new objects in buckets that have no setting of their own. With `stored`, `objstore-node compression set "
+        "--default` decides; a new store compresses nothing.",
+        default="stored",
+        choices=("stored", "on", "off"),
+    )
+    compress_encrypted: bool = per_node(
+        Kind.FLAG,
+        "If `compression` is `on`, compress encrypted objects too.",
+        default=False,
+        danger="The stored length of a compressed object reveals something about its content.",
     )
     inline_limit_bytes: int | None = per_node(
         Kind.BYTES,
@@ -163,6 +177,12 @@ class StorageSettings:
         default=0,
         danger="If the reserve is too small, the catalog can run out of space, and then deletes fail too.",
     )
+
+    @property
+    def fixed_compression(self) -> CompressionSetting | None:
+        """The default for buckets, or None if the control store decides."""
+        fixed = CompressionSetting(self.compression == "on", self.compress_encrypted)
+        return None if self.compression == "stored" else fixed
 
     @property
     def inline_bytes_max(self) -> int:

@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
+from objstore.config.minio.variables import SWITCHES
 from objstore.importer.bucket_settings import LOCK_ENABLED
 from objstore.importer.minio.encryption import decrypt_config
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
+from objstore.model.stored_form import CompressionSetting
 from objstore.s3.xml import document, tag
 
-__all__ = ["SystemFiles", "bucket_documents", "decode_json", "server_settings", "server_warnings"]
+__all__ = [
+    "SystemFiles",
+    "bucket_documents",
+    "decode_json",
+    "server_settings",
+    "server_warnings",
+    "stored_compression",
+]
 
 _T = TypeVar("_T")
 _INVALID: Final = (msgspec.DecodeError, ValueError, RecursionError)
@@ -70,6 +80,9 @@ class _Pair(msgspec.Struct):
     value: str
 
 
+_SUBSYSTEMS: Final = dict[str, dict[str, list[_Pair] | None] | None]
+
+
 def decode_json(text: bytes, form: type[_T]) -> _T:
     """Raises `DamageError`, whose message has none of the text, because that can contain secrets."""
     try:
@@ -119,7 +132,7 @@ def server_settings(files: SystemFiles) -> set[str]:
     if "version" in decode_json(text, dict[str, Any]):  # the format until 2019
         return {"policy_opa"} if re.search(rb'"opa":\s*\{\s*"url":\s*"[^"]', text) else set()
     names = set()
-    for name, targets in decode_json(text, dict[str, dict[str, list[_Pair] | None] | None]).items():
+    for name, targets in decode_json(text, _SUBSYSTEMS).items():
         for target, pairs in (targets or {}).items():
             values = {pair.key: pair.value for pair in pairs or ()}
             for key, default in _DEFAULTS.get(name, {"enable": "off"}).items():
@@ -129,10 +142,21 @@ def server_settings(files: SystemFiles) -> set[str]:
     return names
 
 
+def stored_compression(files: SystemFiles) -> CompressionSetting:
+    """Return what `mc admin config set compression` has stored. `server_warnings` reports a file that cannot be read."""
+    values = {}
+    with suppress(ItemError):
+        text = decrypt_config(files.secrets, _SETTINGS_PATH, files.read(_SETTINGS_PATH) or b"{}")
+        pairs = (decode_json(text, _SUBSYSTEMS).get("compression") or {}).get("_") or ()
+        values = {pair.key: SWITCHES.get(pair.value.lower()) for pair in pairs}
+    return CompressionSetting(bool(values.get("enable")), bool(values.get("allow_encryption")))
+
+
 def server_warnings(files: SystemFiles) -> list[str]:
     subject = "the settings made with `mc admin config set` are not imported"
     try:
         names = ", ".join(sorted(server_settings(files)))
     except ItemError as error:
         return [f"{subject}, and their file cannot be read: {error}"]
+    names = names.replace("compression", "compression (except by `server --import-minio`)")
     return [f"{subject}: {names}"] if names else []

@@ -111,7 +111,7 @@ class CatalogCopy:
         def relocated(*arguments: Any) -> Any:
             table, record = arguments
             value = None if is_sealed(record) else _CODECS[table].decode(record)
-            if value is None or type(value.body) is not ExtentBody:
+            if value is None or value.body.extent is None:
                 return record
             body = ExtentBody(relocate(value.body.extent))
             return _CODECS[table].encode(replace(value, body=body))

@@ -26,6 +26,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, with_weights
 from objstore.replication.data_rings import DataRings
+from objstore.service.compression.policy import DEFAULT_KEY as COMPRESSION
 from objstore.service.registry import BUCKETS, configuration_prefix
 from objstore.service.targets import TARGETS
 
@@ -37,6 +38,7 @@ _SAVED_PREFIXES: Final = (
     TARGETS,
     SUPERSEDED,
     STRIP_SLASHES_KEY,
+    COMPRESSION,
     "inventories/",
     "shares/",
     "console/ended/",

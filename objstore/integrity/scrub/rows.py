@@ -49,7 +49,7 @@ from objstore.metadata.sqlite.superseded import DamageHistory, has_released_uplo
 from objstore.model.errors import CorruptRecord
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId
-from objstore.model.objects import ExtentBody, ObjectVersion, Part, PartsBody
+from objstore.model.objects import ObjectVersion, Part
 from objstore.model.restore_window import RESERVED
 from objstore.model.versioned import ENVELOPE_BYTES, is_sealed, verified_payload
 
@@ -160,16 +160,15 @@ class _SliceScan:
             result.inline_bytes += len(inline)
         self._digest.update(self._encode((scope.bucket_id, scope.table.name, *row.values())))
         result.objects += isinstance(record, ObjectVersion) and not record.key.startswith(RESERVED)
-        body = None if record is None else record.body
-        if isinstance(body, ExtentBody):
-            result.extents.append((_subject(scope, row), body.extent))
-            self._extent_bytes += body.extent.size
+        if extent := record and record.body.extent:
+            result.extents.append((_subject(scope, row), extent))
+            self._extent_bytes += extent.size
         self._note_multipart(scope, row, record)
 
     def _note_multipart(
         self, scope: Scope, row: Mapping[str, Any], record: ObjectVersion | Part | None
     ) -> None:
-        if record is not None and isinstance(record.body, PartsBody):
+        if record is not None and record.body.upload_id is not None:
             owner = msgspec.structs.replace(_subject(scope, row), upload_id=record.body.upload_id)
             self._slice.multipart.append(owner)
         elif scope.table.name == "uploads":

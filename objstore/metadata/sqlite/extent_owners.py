@@ -15,7 +15,7 @@ from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.errors import Corrupt
 from objstore.model.names import BucketId, DataId, PartitionId
-from objstore.model.objects import Body, ExtentBody, PartsBody
+from objstore.model.objects import Body
 
 __all__ = ["Owner", "owners_of"]
 
@@ -69,7 +69,7 @@ def _owners_in(
                 body, owner = version.body, Owner(bucket_id, version.key, version.version_id)
                 found = (
                     uploads.get(body.upload_id, [])
-                    if isinstance(body, PartsBody)
+                    if body.upload_id is not None
                     else _matching_ids(body, data_ids)
                 )
                 yield from ((owner, data_id) for data_id in found)
@@ -103,8 +103,5 @@ def _ascends(*keys: Any) -> bool:
 
 
 def _matching_ids(body: Body | None, data_ids: Collection[DataId]) -> list[DataId]:
-    return (
-        [body.extent.data_id]
-        if isinstance(body, ExtentBody) and body.extent.data_id in data_ids
-        else []
-    )
+    extent = body and body.extent
+    return [extent.data_id] if extent and extent.data_id in data_ids else []

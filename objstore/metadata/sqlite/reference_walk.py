@@ -25,7 +25,7 @@ from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
 from objstore.metadata.state_machine.records import EXTENT_CODEC, PART_CODEC, VERSION_CODEC
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import Extent, ExtentBody
+from objstore.model.objects import Extent
 from objstore.model.versioned import ENVELOPE_BYTES, RecordCodec, is_sealed
 
 __all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"]
@@ -182,7 +182,7 @@ def _extent(
     value = decode_unless_lost(execute, codec, record)
     if value is None and if_lost is not None:
         value = if_lost(codec, record)
-    return value.body.extent if value is not None and type(value.body) is ExtentBody else None
+    return None if value is None else value.body.extent
 
 
 def _fail(codec: RecordCodec[Any], record: bytes) -> Any:

@@ -24,7 +24,7 @@ from objstore.metadata.sqlite.row_verifier import (
     verify_counters,
 )
 from objstore.model.names import BucketId, PartitionId
-from objstore.model.objects import Extent, ExtentBody, PartsBody
+from objstore.model.objects import Extent
 from objstore.sqlite.long_read import long_read
 
 __all__ = ["DamagedRow", "scan_partition"]
@@ -110,13 +110,13 @@ def _current_scope(verifier: RowVerifier, scope: Scope) -> Scope | None:
 def _findings(scope: Scope, row: ScannedRow, damaged_parts: dict[str, str]) -> Iterator[_Finding]:
     columns, _, result = row
     if isinstance(result, Verified):
-        if result.record is not None and isinstance(result.record.body, ExtentBody):
+        if result.record is not None and result.record.body.extent is not None:
             yield result.record.body.extent
     elif scope.table.name == "parts":
         damaged_parts[str(columns["upload_id"])] = str(result)
     else:
         version = intact_version(columns)
-        if version is not None and isinstance(version.body, ExtentBody):
+        if version is not None and version.body.extent is not None:
             yield version.body.extent  # Only a column is damaged, so the data may still be readable.
         yield DamagedRow(str(result), _owner(scope, row))
     if damaged_parts and (upload_id := _owned_upload(scope, row)) in damaged_parts:
@@ -133,4 +133,4 @@ def _owned_upload(scope: Scope, row: ScannedRow) -> str:
     if scope.table.name == "uploads":
         return str(row.columns["upload_id"])
     version = intact_version(row.columns)
-    return version.body.upload_id if version and isinstance(version.body, PartsBody) else ""
+    return (version and version.body.upload_id) or ""

@@ -15,6 +15,7 @@ import apsw
 import msgspec
 import xxhash
 
+from objstore.compression.frames import decompress_whole
 from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.sqlite.snapshot_rows import SNAPSHOT_TABLES
 from objstore.metadata.state_machine.records import (
@@ -26,9 +27,8 @@ from objstore.metadata.state_machine.records import (
 )
 from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
 from objstore.model.digests import digest_of
-from objstore.model.encryption import stored_size
-from objstore.model.errors import Corrupt, CorruptRecord
-from objstore.model.objects import InlineBody, ObjectVersion, Part, PartsBody
+from objstore.model.errors import Corrupt, CorruptRecord, UnreadableData
+from objstore.model.objects import ObjectVersion, Part
 from objstore.model.versioned import is_sealed, verified_payload
 
 __all__ = [
@@ -250,16 +250,18 @@ class RowVerifier:
             if self.execute(_BY_VERSION_ID, terms).get != row["sequence"]:
                 raise CorruptRecord("the version is missing from the index")
         body = version.body
-        if isinstance(body, PartsBody):
+        if body.upload_id is not None:
             count = self.execute(_PARTS_COUNT, (scope.owner, body.upload_id)).get
             if count < body.parts_count:
                 raise CorruptRecord(f"the catalog has only {count} of {body.parts_count} parts")
         return version
 
     def _inline(self, record: ObjectVersion | Part, inline_id: int | None) -> bytes | None:
-        is_encrypted = bool(record.salt if isinstance(record, Part) else record.encryption)
-        size = stored_size(record.size) if is_encrypted else record.size
-        if not isinstance(record.body, InlineBody) or len(record.body.data) == size:
+        form, body = record.form, record.body
+        size = form.stored_size
+        if body.extent is not None and body.extent.size != size:
+            raise CorruptRecord("the record does not explain the size of its extent")
+        if body.extent or body.parts_count or len(body.data) == size:
             if inline_id is not None:
                 raise CorruptRecord("the column inline_id does not match the record")
             return None
@@ -270,7 +272,7 @@ class RowVerifier:
         if xxhash.xxh3_64_digest(data) != digest:
             raise CorruptRecord("the inline data does not match its checksum")
         # The checksum is stored beside the data, so it also matches if `inline_id` leads to the data of another object.
-        if len(data) != size or not (is_encrypted or _is_content_of(record, data)):
+        if len(data) != size or not (form.is_encrypted or _is_content_of(record, data)):
             raise CorruptRecord(WRONG_INLINE_ID[1])
         return bytes(data)
 
@@ -282,6 +284,11 @@ def _require_columns(row: Mapping[str, Any], expected: Mapping[str, Any]) -> Non
 
 
 def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
+    if record.compression is not None:
+        try:
+            data = bytes(decompress_whole(data, record.compression, record.size))
+        except UnreadableData:
+            return False
     if digest_of(ChecksumAlgorithm.MD5, data).hex() == record.etag:
         return True
     # A version from another store keeps its ETag, which need not be an MD5.

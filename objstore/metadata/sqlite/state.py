@@ -53,7 +53,7 @@ from objstore.model.errors import CorruptRecord, InvariantError, check
 from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import Extent, ExtentBody, Upload
+from objstore.model.objects import Extent, Upload
 from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.sqlite.format import extend, format_of
 
@@ -517,7 +517,7 @@ class SqlState:
             self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, *span[1:]))
             return
         for body in bodies:
-            if type(body) is ExtentBody and has_lost_shards(body.extent):
+            if body.extent is not None and has_lost_shards(body.extent):
                 self.remove_repair(body.extent.data_id, body.extent.part)
 
     def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:

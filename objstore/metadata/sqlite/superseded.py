@@ -25,7 +25,6 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, origin_of
-from objstore.model.objects import ExtentBody, PartsBody
 from objstore.model.restore_window import object_key_of, parse_retired_id
 from objstore.model.snapshots import SnapshotState
 
@@ -114,10 +113,10 @@ def _first_origin(connection: apsw.Connection, query: str, terms: tuple[Any, ...
     with suppress(*READ_ERRORS):
         row: Any = connection.execute(query, terms).get
         body = VERSION_CODEC.decode(row[1]).body
-        if isinstance(body, PartsBody):
+        if body.upload_id is not None:
             part: Any = connection.execute(_FIRST_PART, (row[0], body.upload_id)).get
             body = PART_CODEC.decode(part).body
-        if isinstance(body, ExtentBody):
+        if body.extent is not None:
             return origin_of(body.extent.data_id, 0)[0]
     return None
 

@@ -39,6 +39,7 @@ from objstore.metadata.state_machine.commands import (
     CommandResult,
     CommitSnapshot,
     CompleteUpload,
+    CompressInline,
     CopyVersion,
     CreateUpload,
     DeleteKey,
@@ -75,6 +76,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.state_machine.copies import copy_version, rename_key, restore_version
 from objstore.metadata.state_machine.due import update_due_index
+from objstore.metadata.state_machine.inline_compression import compress_inline
 from objstore.metadata.state_machine.lifecycle import (
     abort_idle_upload,
     apply_lifecycle,
@@ -166,6 +168,7 @@ _ON_BUCKET: Final[
     AbortIdleUpload: abort_idle_upload,
     MoveShards: move_shards,
     ReplaceExtent: replace_extent,
+    CompressInline: compress_inline,
     BeginSnapshot: begin_snapshot,
     CommitSnapshot: commit_snapshot,
     DropSnapshot: drop_snapshot,

@@ -46,11 +46,8 @@ from objstore.model.names import NULL_VERSION, ObjectKey, origin_of
 from objstore.model.objects import (
     Body,
     Charge,
-    ExtentBody,
-    InlineBody,
     ObjectAttributes,
     ObjectVersion,
-    PartsBody,
     Versioning,
 )
 from objstore.model.restore_window import RETIRED
@@ -62,20 +59,19 @@ __all__ = ["copy_version", "rename_key", "restore_version"]
 def copy_version(state: CatalogState, bucket: BucketPartition, command: CopyVersion) -> Written:
     """Write a copied object and, if it is a multipart object, one row for each of its parts."""
     version = command.version
-    if type(version.body) is not PartsBody:
+    if version.body.upload_id is None:
         return put_version(state, bucket, command)
     upload_id = version.body.upload_id
     if state.part(bucket, upload_id, command.parts[0].number) is not None:
         # A replay after its stored result has expired (`objstore.metadata.state_machine.replays`).
         version_id = version.version_id if bucket.versioning is Versioning.ENABLED else NULL_VERSION
         return Written(version_id, command.at, bucket.versioning, 0)
-    extents = [part.body.extent for part in command.parts if type(part.body) is ExtentBody]
+    extents = command.new_extents()
     for extent in extents:
         check_fence(state, extent)
     written = put_version(state, bucket, command)
     for part in command.parts:
-        inline = part.body.data if type(part.body) is InlineBody else b""
-        inline_id = state.add_inline(inline) if inline else None
+        inline_id = state.add_inline(part.body.data) if part.body.data else None
         state.put_part(bucket, upload_id, part_row(part, inline_id))
     for extent in filter(has_lost_shards, extents):
         item = RepairItem(command.at, bucket.bucket_id, version.key, None, upload_id, extent)
@@ -178,12 +174,12 @@ def _is_linked(
     """Return whether a copy stores no bytes of its own. The extents of an object are linked all together or not at all."""
     old = source.body
     new: list[Body] = [part.body for part in command.parts] or [command.version.body]
-    if type(old) is PartsBody:
+    if old.upload_id is not None:
         row = state.part(bucket, old.upload_id, old.runs[0].first_number)
         if row is None or is_sealed(row.record):
             return False
         old = PART_CODEC.decode(row.record).body
-    if type(old) is not ExtentBody or any(type(body) is not ExtentBody for body in new):
+    if old.extent is None or any(body.extent is None for body in new):
         return False
     first = command.new_extents()[0]
     return origin_of(first.data_id, first.part) == origin_of(old.extent.data_id, old.extent.part)

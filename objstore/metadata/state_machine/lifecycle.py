@@ -44,7 +44,7 @@ from objstore.model.changes import Actor, Cause
 from objstore.model.instant import Instant
 from objstore.model.lifecycle_actions import Action
 from objstore.model.names import ObjectKey, UploadId, VersionId
-from objstore.model.objects import Extent, ExtentBody, ObjectVersion, PartsBody
+from objstore.model.objects import Extent, ObjectVersion
 from objstore.model.restore_window import RETIRED
 
 __all__ = ["abort_idle_upload", "apply_lifecycle", "postpone_due", "transition_version"]
@@ -181,7 +181,7 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
 def _replace_extents(
     state: CatalogState, bucket: BucketPartition, command: TransitionVersion, version: ObjectVersion
 ) -> None:
-    upload_id = version.body.upload_id if type(version.body) is PartsBody else None
+    upload_id = version.body.upload_id
     for old, new in command.replacements:
         replacement = ReplaceExtent(
             **_header(command),
@@ -270,10 +270,10 @@ def _extents(
     state: CatalogState, bucket: BucketPartition, version: ObjectVersion
 ) -> tuple[Extent, ...]:
     bodies = [version.body]
-    if type(version.body) is PartsBody:
+    if version.body.upload_id is not None:
         rows = state.part_rows(bucket, version.body.upload_id)
         bodies = [PART_CODEC.decode(row.record).body for row in rows]
-    return tuple(body.extent for body in bodies if type(body) is ExtentBody)
+    return tuple(body.extent for body in bodies if body.extent is not None)
 
 
 def _header(command: Command) -> dict[str, Any]:

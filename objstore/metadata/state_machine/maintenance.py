@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar
 
 import msgspec
 
@@ -25,9 +26,11 @@ from objstore.metadata.state_machine.records import (
 from objstore.metadata.state_machine.retired import retired_owner
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import OperationAborted
-from objstore.model.objects import Body, Extent, ExtentBody
+from objstore.model.objects import Body, Extent, ExtentBody, ObjectVersion, Part
 
 __all__ = ["forget_garbage", "move_shards", "raise_fence", "replace_extent"]
+
+_Record = TypeVar("_Record", ObjectVersion, Part)
 
 DONE = Done()
 replace = msgspec.structs.replace
@@ -152,7 +155,7 @@ def _change_in_version(
     if old is None:
         return None
     extent = change(old)
-    changed = version_row(replace(version, body=ExtentBody(extent)), row.inline_id)
+    changed = version_row(_with_extent(version, extent, command), row.inline_id)
     if is_current:
         state.put_current(bucket, changed)
     else:
@@ -176,13 +179,19 @@ def _change_in_part(
     if old is None:
         return None
     extent = change(old)
-    body = ExtentBody(extent)
-    state.put_part(bucket, command.upload_id, part_row(replace(part, body=body), row.inline_id))
+    state.put_part(
+        bucket, command.upload_id, part_row(_with_extent(part, extent, command), row.inline_id)
+    )
     return old, extent
 
 
+def _with_extent(record: _Record, extent: Extent, command: MoveShards | ReplaceExtent) -> _Record:
+    compression = command.compression if type(command) is ReplaceExtent else None
+    return replace(record, body=ExtentBody(extent), compression=compression or record.compression)
+
+
 def _named(body: Body, command: MoveShards | ReplaceExtent) -> Extent | None:
-    if type(body) is not ExtentBody:
+    if body.extent is None:
         return None
     extent = body.extent
     return extent if (extent.data_id, extent.part) == (command.data_id, command.part) else None

@@ -47,7 +47,7 @@ from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.merge import NO_ORIGIN, REPLICA_ORIGIN, Stamps, retention_rank
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import ObjectLock, is_protected, may_replace
-from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsBody, Versioning
+from objstore.model.objects import ObjectVersion, Versioning
 
 __all__ = ["find_row", "merge_version", "store_row"]
 
@@ -90,9 +90,9 @@ def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVe
     if not is_null or theirs == (row.last_modified, row.etag):
         _merge_attributes(state, bucket, command, row)
     body = version.body
-    if type(body) is PartsBody:
+    if body.upload_id is not None:
         state.remove_parts(bucket, body.upload_id, numbers=None, since=command.at)
-    elif type(body) is ExtentBody and not is_same_write(row.record, body):
+    elif body.extent is not None and not is_same_write(row.record, body):
         state.add_garbage(body.extent, command.at)
     return _written(bucket, row)
 
@@ -240,7 +240,7 @@ def _insert(
     if replaced is not None:
         state.remove_noncurrent(bucket, replaced)
         _release_version(state, bucket, replaced, lost, command.at)
-    inline = body.data if type(body) is InlineBody else b""
+    inline = body.data
     final = replace(
         version,
         sequence=_sequence(state, newer, older),
@@ -250,11 +250,11 @@ def _insert(
     row = version_row(final, state.add_inline(inline) if inline else None)
     _add(state, bucket, row, is_latest=newer is None)
     _finish(state, bucket, key)
-    cause = Cause.COMPLETE if type(body) is PartsBody else Cause.PUT
+    cause = Cause.COMPLETE if body.upload_id is not None else Cause.PUT
     cause = Cause.MARKER if row.is_delete_marker else cause
     record = record_change if is_revived else _record
     record(state, bucket, command, cause, row, is_current=newer is None)
-    if type(body) is ExtentBody and has_lost_shards(body.extent):
+    if body.extent is not None and has_lost_shards(body.extent):
         item = RepairItem(command.at, bucket.bucket_id, key, version.version_id, None, body.extent)
         state.put_repair(bucket, item)
     _reschedule(state, bucket, version, moves, older)
@@ -268,10 +268,10 @@ def _admitted(
     version = command.version
     if version.is_delete_marker:
         return version
-    if type(version.body) is ExtentBody:
+    if version.body.extent is not None:
         check_fence(state, version.body.extent)
     # A multipart upload's encryption was checked when it was created, and its parts already count toward the quota.
-    is_upload = type(version.body) is PartsBody
+    is_upload = version.body.upload_id is not None
     if not is_upload:
         check_encryption(bucket.settings, version.encryption)
     if command.quota is not None:

@@ -69,8 +69,6 @@ from objstore.model.objects import (
     Body,
     Conditions,
     Extent,
-    ExtentBody,
-    InlineBody,
     ObjectAttributes,
     ObjectVersion,
     Quota,
@@ -102,7 +100,7 @@ replace = msgspec.structs.replace
 def put_version(state: CatalogState, bucket: BucketPartition, command: PutVersion) -> Written:
     """Write an object if its preconditions hold (s3 rules 4.5, 4.15)."""
     version = command.version
-    if type(version.body) is ExtentBody:
+    if version.body.extent is not None:
         check_fence(state, version.body.extent)
     current = state.current(bucket, version.key)
     if current is not None and is_same_write(current.record, version.body):
@@ -124,7 +122,7 @@ def is_same_write(record: bytes, body: Body) -> bool:
 
     The undecoded record is searched for the extent's random 16-byte data ID, so that a damaged record cannot fail the write.
     """
-    return type(body) is ExtentBody and bytes(body.extent.data_id) in record
+    return body.extent is not None and bytes(body.extent.data_id) in record
 
 
 def check_conditions(conditions: Conditions, current: VersionRow | None, key: ObjectKey) -> None:
@@ -205,7 +203,7 @@ def install(
     sequence = state.next_sequence()
     last_modified = _after(latest, at)
     body = version.body
-    inline = body.data if type(body) is InlineBody else b""
+    inline = body.data
     final = replace(
         version,
         version_id=version_id,
@@ -232,7 +230,7 @@ def install(
     usage.versions += 1
     usage.size_bytes += version.size
     _finish(state, bucket, key)
-    if type(body) is ExtentBody and has_lost_shards(body.extent):
+    if body.extent is not None and has_lost_shards(body.extent):
         item = RepairItem(at, bucket.bucket_id, key, version_id, None, body.extent)
         state.put_repair(bucket, item)
     return Written(

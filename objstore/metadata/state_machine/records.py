@@ -220,12 +220,7 @@ def version_of(row: VersionRow) -> ObjectVersion:
 
 def part_row(part: Part, inline_id: int | None) -> PartRow:
     """Build the table row for a part of a multipart upload. Inline data is omitted, because it has its own table."""
-    body = part.body
-    stored = (
-        msgspec.structs.replace(part, body=EMPTY_INLINE)
-        if isinstance(body, InlineBody) and body.data
-        else part
-    )
+    stored = msgspec.structs.replace(part, body=EMPTY_INLINE) if part.body.data else part
     checksum = part.checksum.digest if part.checksum else None
     record = PART_CODEC.encode(stored)
     return PartRow(part.number, part.size, part.etag, checksum, part.crc64nvme, inline_id, record)

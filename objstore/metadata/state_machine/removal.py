@@ -14,7 +14,7 @@ version refers. An extent is left for the orphan sweep, because damaged bytes mu
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, assert_never
 
 from objstore.metadata.state_machine.object_lock import check_removable, has_object_lock
 from objstore.metadata.state_machine.records import VersionRow, version_of
@@ -88,15 +88,18 @@ def release_data(
     at: Instant,
 ) -> None:
     """Free the data of an object version that is being deleted. `version` is `row` decoded, or None if its record is damaged."""
-    body = None if version is None else version.body
-    if row.inline_id is not None and (body is None or type(body) is InlineBody):
-        state.remove_inline(row.inline_id)
-    elif type(body) is ExtentBody:
-        state.add_garbage(body.extent, at)
-    elif type(body) is PartsBody:
-        state.remove_parts(bucket, body.upload_id, numbers=None, since=at)
-    elif body is None and not row.is_delete_marker:
-        _release_unowned_parts(state, bucket, row, at)
+    match body := None if version is None else version.body:
+        case ExtentBody():
+            state.add_garbage(body.extent, at)
+        case PartsBody():
+            state.remove_parts(bucket, body.upload_id, numbers=None, since=at)
+        case InlineBody() | None:
+            if row.inline_id is not None:
+                state.remove_inline(row.inline_id)
+            elif body is None and not row.is_delete_marker:
+                _release_unowned_parts(state, bucket, row, at)
+        case _:
+            assert_never(body)
 
 
 def _release_unowned_parts(
@@ -113,7 +116,7 @@ def _release_unowned_parts(
         if (other.key, other.sequence) != (row.key, row.sequence):
             version = version_unless_lost(bucket, other)
             is_ambiguous |= version is None
-            if version is not None and type(version.body) is PartsBody:
+            if version is not None and version.body.upload_id is not None:
                 unowned.discard(version.body.upload_id)
     for upload_id in () if is_ambiguous else sorted(unowned):
         state.remove_parts(bucket, upload_id, numbers=None, since=at)

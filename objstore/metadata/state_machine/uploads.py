@@ -43,8 +43,6 @@ from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
 from objstore.model.objects import (
     Conditions,
-    ExtentBody,
-    InlineBody,
     new_version,
     with_provenance,
 )
@@ -70,7 +68,7 @@ def create_upload(state: CatalogState, bucket: BucketPartition, command: CreateU
 def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> Done:
     part = command.part
     body = part.body
-    if type(body) is ExtentBody:
+    if body.extent is not None:
         check_fence(state, body.extent)
     if state.upload(bucket, command.key, command.upload_id) is None:
         raise NoSuchUpload(upload_id=command.upload_id)
@@ -82,12 +80,12 @@ def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> 
     if previous is not None:
         state.remove_parts(bucket, command.upload_id, numbers=[part.number], since=command.at)
         bucket.usage.part_bytes -= previous.size
-    inline = body.data if type(body) is InlineBody else b""
+    inline = body.data
     inline_id = state.add_inline(inline) if inline else None
     state.put_part(bucket, command.upload_id, part_row(part, inline_id))
     bucket.usage.part_bytes += part.size
     state.save_bucket(bucket)
-    if type(body) is ExtentBody and has_lost_shards(body.extent):
+    if body.extent is not None and has_lost_shards(body.extent):
         state.put_repair(
             bucket,
             RepairItem(
@@ -141,6 +139,7 @@ def complete_upload(
         size=completion.size,
         etag=completion.etag,
         body=completion.body,
+        compression=None,
         checksum=completion.checksum,
     )
     # Writes begin here, except that a merge can still be rejected.

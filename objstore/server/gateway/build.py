@@ -176,6 +176,7 @@ class Gateway(Struct, frozen=True):
             parts.clock,
             parts.host_id,
             self.ldap,
+            self.services.compression,
         )
         app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
         return self.instruments.wrap(app, "minio-admin")

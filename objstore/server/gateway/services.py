@@ -34,6 +34,7 @@ from objstore.service.bucket_replication import BucketReplicationService
 from objstore.service.buckets import BucketService
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.command_pipeline import CommandPipeline
+from objstore.service.compression.policy import CompressionPolicy
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
@@ -123,6 +124,7 @@ class Services:
         self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
+        self.compression = CompressionPolicy(control, settings.storage.fixed_compression)
         self.lost_data = LostData(control)
         self._check_catalog = partial(_check_catalog, self._features)
         self._linker = Linker(catalog, data, self._features, ids, self.lost_data)
@@ -157,17 +159,19 @@ class Services:
     ) -> tuple[object, ...]:
         """Return the services that read or store object data."""
         keys, hash_pool = self.data_keys, self.hash_pool
-        ingest = Ingest(
+        self.ingest = ingest = Ingest(
             data,
+            self.compression,
+            hash_pool,
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )
-        reader = ObjectReader(catalog, data)
+        self.reader = reader = ObjectReader(catalog, data)
         sources = CopySources(registry, catalog, reader, hash_pool, keys)
         linker = self._linker
-        links = LinkedCopies(catalog, writes, linker, ids, keys, ingest.default_class)
+        links = LinkedCopies(catalog, writes, linker, ids, keys, ingest)
         self.restore_writer = partial(
-            RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, hash_pool, ids
+            RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, reader, ids
         )
         self._merges = MergeService(
             catalog, writes, ingest, ids, keys, hash_pool, self._check_catalog

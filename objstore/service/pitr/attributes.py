@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.model.encryption import EncryptionMode
-from objstore.model.objects import ObjectVersion, PartsBody
+from objstore.model.objects import ObjectVersion
 
 __all__ = ["has_same_content", "is_copy_of"]
 
@@ -21,7 +21,7 @@ def has_same_content(one: ObjectVersion, other: ObjectVersion) -> bool:
 def is_copy_of(source: ObjectVersion, version: ObjectVersion) -> bool:
     """Return whether restoring `source` in place of `version` would change only the version ID, the date and the lock."""
     # The copy of a multipart object gains a checksum if the source has none and its parts allow one.
-    may_gain_checksum = source.checksum is None and isinstance(source.body, PartsBody)
+    may_gain_checksum = source.checksum is None and source.body.upload_id is not None
     return (
         has_same_content(source, version)
         and _attributes(source) == _attributes(version)
@@ -31,7 +31,7 @@ def is_copy_of(source: ObjectVersion, version: ObjectVersion) -> bool:
 
 
 def _attributes(version: ObjectVersion) -> tuple[object, ...]:
-    parts = version.body.runs if isinstance(version.body, PartsBody) else None
+    parts = version.body.runs if version.body.upload_id is not None else None
     return (
         *(version.system, version.user, version.tags, version.storage_class),
         *(version.acl, version.owner, parts),

@@ -13,7 +13,7 @@ from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError, OperationAborted, QuotaExceeded
 from objstore.model.names import CanonicalId, DriveId
-from objstore.model.objects import BucketRecord, ObjectVersion, PartsBody, Quota, Scheme, Usage
+from objstore.model.objects import BucketRecord, ObjectVersion, Quota, Scheme, Usage
 from objstore.s3.storage_class import REDUCED
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.pitr.records import Demand
@@ -58,7 +58,7 @@ class RestoreCapacity:
         """
         size = 0 if is_counted else source.size
         growth = size - (0 if replaced is None or is_kept else replaced.size)
-        needed = size if isinstance(source.body, PartsBody) else growth
+        needed = size if source.body.upload_id is not None else growth
         if needed > 0:
             peak = demand.net_bytes + needed
             demand.peak_bytes = peak if demand.peak_bytes is None else max(demand.peak_bytes, peak)

@@ -9,7 +9,6 @@ version that the restore has seen.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from concurrent.futures import Executor
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -35,12 +34,12 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX, PARTS_MAX
 from objstore.model.names import NULL_VERSION, ObjectKey, UploadId, make_stamped_id
 from objstore.model.objects import (
+    Body,
     BucketRecord,
     Charge,
     Conditions,
     ExtentBody,
     Identity,
-    InlineBody,
     ObjectAttributes,
     ObjectVersion,
     Part,
@@ -49,6 +48,7 @@ from objstore.model.objects import (
     new_version,
 )
 from objstore.model.restore_window import parse_totals
+from objstore.model.stored_form import Compression
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
 from objstore.service.ingest import Ingest
@@ -56,7 +56,7 @@ from objstore.service.linking import Linker, extents_of
 from objstore.service.listing import scan_uploads
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.ports import Call, Ids
-from objstore.service.reading import one_piece
+from objstore.service.reading import ObjectReader
 from objstore.service.snapshots.registry import SnapshotRegistry
 from objstore.service.writes.path import WritePath
 from objstore.service.writes.validation import validate
@@ -94,9 +94,10 @@ class Destination(NamedTuple):
 
 
 class _Copied(NamedTuple):
-    """The new body of one write. The other fields are set only if it was encrypted on the way."""
+    """The new body of one write. `etag` and `salt` are set only if it was encrypted on the way."""
 
-    body: InlineBody | ExtentBody
+    body: Body
+    compression: Compression | None
     etag: str = ""
     salt: bytes = b""
 
@@ -112,7 +113,7 @@ class RestoreWriter:
         linker: Linker,
         keys: DataKeys,
         snapshots: SnapshotRegistry,
-        hash_pool: Executor,
+        reader: ObjectReader,
         ids: Ids,
         clock: Clock,
     ) -> None:
@@ -122,7 +123,7 @@ class RestoreWriter:
         self._linker = linker
         self._keys = keys
         self.snapshots = snapshots
-        self._hash_pool = hash_pool
+        self._reader = reader
         self._ids = ids
         self._clock = clock
 
@@ -153,7 +154,7 @@ class RestoreWriter:
             owner=source.owner,
             encryption=source.encryption if data_key is None else data_key.encryption,
         )
-        if isinstance(source.body, PartsBody):
+        if source.body.upload_id is not None:
             if data_key is None and await self._copy_in_one_commit(to, source, attributes):
                 return
             try:
@@ -163,11 +164,13 @@ class RestoreWriter:
                     await self._abort(to.run, to.bucket, to.key)
                 raise
             return
-        async with self._copied(source.body, 0, source.storage_class, data_key) as taken:
+        async with self._copied(to, source, source.storage_class, data_key) as taken:
             await to.before_commit()
             etag = source.etag if data_key is None else taken.etag
             checksum = stored_checksum(source.checksum, data_key)
-            content = replace(source, etag=etag, body=taken.body, checksum=checksum)
+            content = replace(
+                source, etag=etag, body=taken.body, compression=taken.compression, checksum=checksum
+            )
             await self._writes.commit(to.call, PutVersion(**self._put(to, content, attributes)))
 
     def _put(
@@ -183,6 +186,7 @@ class RestoreWriter:
             size=content.size,
             etag=content.etag,
             body=content.body,
+            compression=content.compression,
             checksum=content.checksum,
         )
         return header | {
@@ -236,10 +240,10 @@ class RestoreWriter:
         if address is None or not self._writes.has_quota(to.bucket):
             return None
         is_copied = self._may_copy(to, source) and not await self._encrypts(to.bucket, source)
-        if isinstance(source.body, PartsBody) and not (can_link or is_copied):
+        if source.body.upload_id is not None and not (can_link or is_copied):
             return None
         parts = await self._linker.parts_of(to.bucket, source) or ()
-        is_linked = can_link and all(isinstance(part.body, ExtentBody) for part in parts)
+        is_linked = can_link and all(part.body.extent is not None for part in parts)
         holders = await self._holders(to.bucket, source)
         return charge_for_copy(
             source, holders, is_counted=not address.is_retired, is_linked=is_linked
@@ -272,7 +276,7 @@ class RestoreWriter:
     async def read_through(self, to: Destination, source: ObjectVersion) -> None:
         """Read and verify the data that `copy` would read, and write nothing."""
         body = source.body
-        if not isinstance(body, PartsBody):
+        if body.upload_id is None:
             await self._read_body(body)
             return
         for run in body.runs:
@@ -283,8 +287,8 @@ class RestoreWriter:
                 )
                 await self._read_body(part.body)
 
-    async def _read_body(self, body: InlineBody | ExtentBody) -> None:
-        if isinstance(body, ExtentBody):
+    async def _read_body(self, body: Body) -> None:
+        if body.extent is not None:
             async with aclosing(self._ingest.data.read(body.extent, 0, body.extent.size)) as pieces:
                 async for _ in pieces:
                     continue
@@ -350,9 +354,11 @@ class RestoreWriter:
     async def _copy_part(
         self, to: Destination, part: Part, storage_class: str, data_key: DataKey | None
     ) -> Part:
-        async with self._copied(part.body, part.number, storage_class, data_key) as taken:
+        async with self._copied(to, part, storage_class, data_key) as taken:
             header = self._header(to.run)
-            part = replace(part, body=taken.body, last_modified=header["at"])
+            part = replace(
+                part, body=taken.body, compression=taken.compression, last_modified=header["at"]
+            )
             if data_key is not None:
                 part = stored_part(replace(part, etag=taken.etag, salt=taken.salt), data_key)
             upload_id = _upload_id(to.run, to.key)
@@ -362,10 +368,18 @@ class RestoreWriter:
 
     @asynccontextmanager
     async def _copied(
-        self, body: InlineBody | ExtentBody, part: int, storage_class: str, data_key: DataKey | None
+        self,
+        to: Destination,
+        record: ObjectVersion | Part,
+        storage_class: str,
+        data_key: DataKey | None,
     ) -> AsyncIterator[_Copied]:
         """Link or store the bytes of one write again, for a block that commits them."""
-        if isinstance(body, ExtentBody) and data_key is None:
+        body = record.body
+        if body.extent is None and data_key is None:
+            yield _Copied(body, record.compression)
+            return
+        if body.extent is not None and data_key is None:
             now = self._clock.now()
             async with self._linker.duplicated(
                 [body.extent], storage_class, now, may_copy=True
@@ -374,22 +388,23 @@ class RestoreWriter:
                     linked.is_unused = True  # until the bytes are verified
                     await self._read_body(body)
                     linked.is_unused = False
-                    yield _Copied(ExtentBody(linked.extents[0]))
+                    yield _Copied(ExtentBody(linked.extents[0]), record.compression)
                     return
-        if isinstance(body, InlineBody):
-            pieces, size = one_piece(body.data), len(body.data)
-        else:
-            size = body.extent.size
-            pieces = self._ingest.data.read(body.extent, 0, size)
-        source = StoredSource(pieces, size, self._hash_pool)
+        pieces = self._reader.stream(record, 0, record.size, None)
+        source = StoredSource(pieces, record.size, self._ingest.pool)
         data_id = self._ids.data(self._clock.now())
         async with (
             aclosing(pieces),
             self._ingest.taken(
-                source, data_id, part, storage_class=storage_class, key=data_key
+                to.bucket,
+                source,
+                data_id,
+                record.form.part,
+                storage_class=storage_class,
+                key=data_key,
             ) as taken,
         ):
-            yield _Copied(taken.body, taken.etag, taken.salt)
+            yield _Copied(taken.body, taken.compression, taken.etag, taken.salt)
 
     async def _abort(self, run: RestoreRun, bucket: BucketRecord, key: ObjectKey) -> None:
         command = AbortUpload(**self._header(run), key=key, upload_id=_upload_id(run, key))

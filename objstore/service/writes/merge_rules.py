@@ -19,7 +19,7 @@ from objstore.model.lifecycle import Lifecycle
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Origin, Provenance, Stamps
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import LockConfiguration, ObjectLock, Retention
-from objstore.model.objects import ObjectVersion, PartsBody, Versioning
+from objstore.model.objects import ObjectVersion, Versioning
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
@@ -94,7 +94,7 @@ class MergeRules:
         stored = await self._find(call, command.key, provenance.version_id)
         if stored is None:
             raise NoSuchVersion(key=key_text(command.key), version_id=provenance.version_id)
-        is_ours = isinstance(stored.body, PartsBody) and stored.body.upload_id == command.upload_id
+        is_ours = stored.body.upload_id == command.upload_id
         full = await self._full_period(default)
         if (
             not is_ours

@@ -86,7 +86,7 @@ class ObjectWriter:
         source.require(algorithm)
         data_id = self._ids.data(call.now)
         async with ingest.taken(
-            source, data_id, storage_class=attributes.storage_class, key=data_key
+            bucket, source, data_id, storage_class=attributes.storage_class, key=data_key
         ) as taken:
             version = new_version(
                 key,
@@ -96,6 +96,7 @@ class ObjectWriter:
                 size=taken.digests.size,
                 etag=taken.etag,
                 body=taken.body,
+                compression=taken.compression,
                 checksum=taken.digests.full_object(algorithm),
             )
             kind = PutVersion

@@ -11,5 +11,7 @@ def test_every_attribute_reaches_the_version_directly_and_through_an_upload():
         b"k", "u", 1, attributes, initiator="i", checksum_algorithm=None, checksum_type=None
     )
     assert upload.attributes == attributes
-    version = new_version(b"k", "v", 1, attributes, size=0, etag="", body=None, checksum=None)
+    version = new_version(
+        b"k", "v", 1, attributes, size=0, etag="", body=None, compression=None, checksum=None
+    )
     assert {name: getattr(version, name) for name in values} == values

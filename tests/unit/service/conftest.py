@@ -37,6 +37,7 @@ from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
+from objstore.service.compression.policy import CompressionPolicy
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.encryption import DataKeys
@@ -161,7 +162,9 @@ class World:
         )
         self.pool = pool
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
-        self.ingest = Ingest(self.store, inline_bytes_max=INLINE_BYTES_MAX)
+        self.ingest = Ingest(
+            self.store, CompressionPolicy(control), pool, inline_bytes_max=INLINE_BYTES_MAX
+        )
         self.reader = ObjectReader(self.catalog, self.store)
         configurations = ConfigurationService(self.registry, self.control, self.ids)
         self.keys = DataKeys(KeyService(self.control), configurations, Metrics())
@@ -196,7 +199,7 @@ class World:
         """What callers wanted beyond their target: (bucket, key, version), or (key, version)."""
 
     def links(self, writes):
-        return LinkedCopies(self.catalog, writes, self.linker, self.ids, self.keys, "STANDARD")
+        return LinkedCopies(self.catalog, writes, self.linker, self.ids, self.keys, self.ingest)
 
     def write_path(self, catalog):
         async def trusted_time():

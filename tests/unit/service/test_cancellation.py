@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.names import DataId
-from objstore.model.objects import Quota
+from objstore.model.objects import BucketRecord, Quota
 from objstore.replication.background import Background
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.command_pipeline import CommandPipeline
@@ -19,6 +19,7 @@ from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 pytestmark = pytest.mark.parametrize("cancels", [1, 3])
 
+ANY_BUCKET = BucketRecord("box", bytes(16), "", "", 0, "")
 DATA_ID = DataId(b"\x05" * 16)
 
 
@@ -69,7 +70,7 @@ def test_failed_upload_cancelled_during_cleanup_leaves_no_shards(run, cancels, f
             return await (fail if world.files_count() else step)(*arguments)
 
         async def upload():
-            async with world.ingest.taken(body, DATA_ID):
+            async with world.ingest.taken(ANY_BUCKET, body, DATA_ID):
                 pytest.fail("the body was accepted")
 
         setattr(body, failing_step, fail_after_first_block)

@@ -21,17 +21,18 @@ from objstore.model.errors import (
     StorageFull,
 )
 from objstore.model.names import DataId, DriveId
-from objstore.model.objects import ExtentBody, InlineBody
+from objstore.model.objects import BucketRecord, ExtentBody, InlineBody
 from tests.kit.fakes.memory_drive import MemoryDrive
 
 INLINE_BYTES_MAX = 64
 BLOCK_BYTES = 4096
+ANY_BUCKET = BucketRecord("box", bytes(16), "", "", 0, "")
 DATA_ID = DataId(b"\x05" * 16)
 
 
 async def _kept(world, data, **fields):
     """Take a body and return what it became."""
-    async with world.ingest.taken(world.body(data, **fields), DATA_ID) as taken:
+    async with world.ingest.taken(ANY_BUCKET, world.body(data, **fields), DATA_ID) as taken:
         return taken
 
 
@@ -81,7 +82,7 @@ def test_digest_may_still_be_asked_for_and_claims_show_through(run):
     async def story(world):
         body = world.body(b"x" * 100, trailer=ChecksumAlgorithm.SHA1)
         body.require(ChecksumAlgorithm.SHA256)
-        async with world.ingest.taken(body, DATA_ID) as taken:
+        async with world.ingest.taken(ANY_BUCKET, body, DATA_ID) as taken:
             assert (
                 taken.digests.values[ChecksumAlgorithm.SHA256]
                 == hashlib.sha256(b"x" * 100).digest()
@@ -124,7 +125,7 @@ def test_refused_command_gives_the_bytes_back(run, refusal):
 
     async def story(world):
         with pytest.raises(type(refusal)):
-            async with world.ingest.taken(world.body(b"x" * 10_000), DATA_ID):
+            async with world.ingest.taken(ANY_BUCKET, world.body(b"x" * 10_000), DATA_ID):
                 raise refusal
         assert world.files_count() == 0
 
@@ -136,7 +137,7 @@ def test_unknown_outcome_keeps_the_bytes(run):
 
     async def story(world):
         with pytest.raises(QuorumNotReached):
-            async with world.ingest.taken(world.body(b"x" * 10_000), DATA_ID):
+            async with world.ingest.taken(ANY_BUCKET, world.body(b"x" * 10_000), DATA_ID):
                 raise QuorumNotReached
         assert world.files_count() == 3
 
@@ -148,7 +149,7 @@ def test_cancelled_commit_keeps_the_bytes(run):
 
     async def story(world):
         with anyio.CancelScope() as scope:
-            async with world.ingest.taken(world.body(b"x" * 10_000), DATA_ID):
+            async with world.ingest.taken(ANY_BUCKET, world.body(b"x" * 10_000), DATA_ID):
                 scope.cancel()
                 await anyio.lowlevel.checkpoint()
         assert scope.cancelled_caught
@@ -170,7 +171,7 @@ def test_cancelled_body_leaves_nothing(run):
 
         body.finish = finish
         with scope:
-            async with world.ingest.taken(body, DATA_ID):
+            async with world.ingest.taken(ANY_BUCKET, body, DATA_ID):
                 raise AssertionError("a body without a verdict was given out")
         assert scope.cancelled_caught
         assert world.files_count() == 0
@@ -195,7 +196,7 @@ def test_a_drive_replaced_between_upload_and_commit_is_reported(run, outcome):
 
     async def story(world):
         with contextlib.suppress(QuorumNotReached):
-            async with world.ingest.taken(world.body(b"x" * 5_000), DATA_ID) as taken:
+            async with world.ingest.taken(ANY_BUCKET, world.body(b"x" * 5_000), DATA_ID) as taken:
                 new = MemoryDrive(DriveId("new"), world.clock)
                 world.places["d1"] = new
                 if outcome is not None:

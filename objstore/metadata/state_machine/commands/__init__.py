@@ -34,6 +34,7 @@ from objstore.metadata.state_machine.commands.jobs import (
     AbortIdleUpload,
     AdvanceLog,
     ApplyLifecycle,
+    CompressInline,
     ForgetGarbage,
     MarkDeletions,
     MarkReplication,
@@ -123,4 +124,5 @@ AnyCommand: TypeAlias = (
     | CloseShardForPurge
     | PurgeShard
     | PurgeTombstones
+    | CompressInline
 )

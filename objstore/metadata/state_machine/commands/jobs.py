@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from objstore.metadata.state_machine.commands.traits import Command
+from objstore.metadata.state_machine.commands.traits import COMMAND_BYTES, Command
 from objstore.model.changes import Cursor
 from objstore.model.instant import Instant
 from objstore.model.limits import PARTS_MAX
 from objstore.model.names import DataId, ObjectKey, UploadId, VersionId
-from objstore.model.objects import Extent, Misplaced
+from objstore.model.objects import Extent, InlineBody, Misplaced
+from objstore.model.stored_form import Compression
 
 UPLOAD_ENTRY: Final = 1
 """The `entry_kind` of a multipart upload in the lifecycle schedule."""
@@ -55,9 +56,30 @@ class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     data_id: DataId
     part: int
     extent: Extent
+    compression: Compression | None = None
+    """Set if the new extent is the compressed form of the old one. None keeps what the record says."""
 
     def replaced_extents(self) -> Sequence[tuple[DataId, Extent]]:
         return ((self.data_id, self.extent),)
+
+
+class CompressInline(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Replace the inline data of a version, or of a part if `upload_id` is given, with its compressed form.
+
+    It does nothing unless the record still has the `fingerprint` (`objstore.metadata.state_machine.inline_compression`).
+    """
+
+    needs_space = True
+    key: ObjectKey
+    version_id: VersionId
+    upload_id: UploadId | None
+    part: int
+    fingerprint: bytes
+    body: InlineBody
+    compression: Compression
+
+    def weight_bytes(self) -> int:
+        return COMMAND_BYTES + len(self.body.data)
 
 
 class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):

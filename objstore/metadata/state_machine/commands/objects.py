@@ -20,8 +20,6 @@ from objstore.model.objects import (
     Body,
     Conditions,
     Extent,
-    ExtentBody,
-    InlineBody,
     ObjectVersion,
     Part,
     Quota,
@@ -52,8 +50,7 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
         return _extents_in(self.version.body)
 
     def weight_bytes(self) -> int:
-        body = self.version.body
-        return COMMAND_BYTES + (len(body.data) if type(body) is InlineBody else 0)
+        return COMMAND_BYTES + len(self.version.body.data)
 
     def quota_bytes(self) -> int | None:
         return None if self.version.is_delete_marker else self.version.size
@@ -89,7 +86,7 @@ class CopyVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=Tr
         return _extents_in(self.version.body, *(part.body for part in self.parts))
 
     def weight_bytes(self) -> int:
-        inline = (part.body.data for part in self.parts if type(part.body) is InlineBody)
+        inline = (part.body.data for part in self.parts)
         return super().weight_bytes() + COMMAND_BYTES * len(self.parts) + sum(map(len, inline))
 
     def parts_visited(self) -> int:
@@ -248,8 +245,7 @@ class PutPart(Command, frozen=True, array_like=True, tag=True, kw_only=True):
         return _extents_in(self.part.body)
 
     def weight_bytes(self) -> int:
-        body = self.part.body
-        return COMMAND_BYTES + (len(body.data) if type(body) is InlineBody else 0)
+        return COMMAND_BYTES + len(self.part.body.data)
 
     def quota_bytes(self) -> int | None:
         return self.part.size
@@ -312,4 +308,4 @@ class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True)
 
 
 def _extents_in(*bodies: Body) -> list[Extent]:
-    return [body.extent for body in bodies if type(body) is ExtentBody]
+    return [body.extent for body in bodies if body.extent is not None]

@@ -1,0 +1,248 @@
+"""The compression job: compresses the existing versions of the buckets for which an operator has asked, one bucket at a time.
+
+A run is an item of the control store, which the job saves every few seconds with a compare-and-set. That also tells it of a
+cancellation or of another coordinator. An ended run moves to the bucket's own items, and is deleted with the bucket.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import read_drive_counts
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.jobs.version_walk import Listed, Marker, version_page
+from objstore.model.errors import InvalidPart, ObjstoreError, StorageFull
+from objstore.model.instant import Instant
+from objstore.model.limits import MIB
+from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.restore_window import object_key_of
+from objstore.model.stored_form import CompressionSetting
+from objstore.model.versioned import RecordCodec
+from objstore.replication.upload_margin import MarginReached
+from objstore.service.compression.rewrite import BodyCompressor
+from objstore.service.compression.savings import OBJECT_ERRORS, is_eligible
+from objstore.service.encryption import DataKeys
+from objstore.service.reading import slices
+from objstore.service.registry import BucketRegistry, configuration_prefix
+from objstore.tasks import gather
+
+__all__ = ["CompressionJob", "CompressionRun", "CompressionRuns"]
+
+PAGE_VERSIONS: Final = 256
+SAVE_S: Final = 2.0
+_GROUP_VERSIONS: Final = 16
+_GROUP_BYTES: Final = 4 * MIB
+_RUNNING: Final = "jobs/compress/"
+_NO_SPACE: Final = "a drive needs its free space for uploads; the replaced files are freed after `trash_retention_s`"
+
+_log = structlog.get_logger("objstore.data")
+
+
+class CompressionRun(msgspec.Struct, array_like=True):
+    """The progress in one bucket. After a restart, the counts lack the last few seconds."""
+
+    bucket: str
+    after: Marker = (b"", None)
+    examined_bytes: int = 0
+    saved_bytes: int = 0
+    skipped: int = 0
+    """Encrypted versions that the job may not or cannot compress."""
+    failed: int = 0
+    last_failure: str = ""
+    obstacle: str = ""
+    """Why the run waits, or why it has ended early."""
+    ended: Instant = Instant(0)
+
+
+_RUN: Final = RecordCodec(CompressionRun, version=1)
+
+
+class CompressionRuns:
+    """The stored runs. Reads use `list`, because `get` asks etcd for a missing item."""
+
+    def __init__(self, control: ControlStore) -> None:
+        self._control = control
+
+    async def start(self, bucket: BucketRecord) -> None:
+        """A run that is in progress continues. Its obstacle is cleared, so that the caller sees only a current one."""
+        key, run, revision = _keys(bucket)[0], CompressionRun(bucket.name), 0
+        for item in await self._control.list(key):
+            run, revision = (
+                msgspec.structs.replace(_RUN.decode(item.value), obstacle=""),
+                item.revision,
+            )
+        await self._control.put(key, _RUN.encode(run), expected_revision=revision)
+
+    async def latest(self, bucket: BucketRecord) -> CompressionRun | None:
+        for key in _keys(bucket):
+            for item in await self._control.list(key, limit=1):
+                return _RUN.decode(item.value)
+        return None
+
+    async def end(
+        self, bucket: BucketRecord, run: CompressionRun, now: Instant, obstacle: str = ""
+    ) -> None:
+        running, ended = _keys(bucket)
+        run.ended, run.obstacle = now, obstacle
+        await self._control.put(ended, _RUN.encode(run))
+        await self._control.delete(running)
+
+
+def _keys(bucket: BucketRecord) -> tuple[str, str]:
+    return (
+        f"{_RUNNING}{bucket.name}/{bucket.bucket_id.hex()}",
+        f"{configuration_prefix(bucket)}compression-run",
+    )
+
+
+class _SupersededError(Exception):
+    """The run was cancelled, or another node has continued it."""
+
+
+class CompressionJob(Job):
+    """Works at most half of the time. An outage pauses the run, and a version that cannot be read is counted and skipped."""
+
+    name = "compression"
+    scope = Scope.COORDINATOR
+    interval_s = 2.0
+
+    def __init__(
+        self,
+        control: ControlStore,
+        registry: BucketRegistry,
+        keys: DataKeys,
+        compressor: BodyCompressor,
+    ) -> None:
+        super().__init__()
+        self._control = control
+        self._registry = registry
+        self._keys = keys
+        self._compressor = compressor
+        self._catalog, self._clock = compressor.catalog, compressor.clock
+        self._run, self._key, self._revision = CompressionRun(""), "", 0
+        self._saved_s = 0.0
+
+    async def work(self) -> JobState:
+        items = await self._control.list(
+            f"{_RUNNING}{self.subject}/" if self.subject else _RUNNING, limit=1
+        )
+        for item in items:
+            self._run, self._key, self._revision = _RUN.decode(item.value), item.key, item.revision
+            self._saved_s = self._clock.monotonic_s()
+            self._compressor.margin.sharing = await read_drive_counts(self._control)
+            with suppress(_SupersededError):
+                try:
+                    await self._continue()
+                except ObjstoreError as error:
+                    await self._save(str(error))
+                    raise
+        return JobState.BUSY if items else JobState.IDLE
+
+    async def status(self) -> JobStatus | None:
+        runs = [_RUN.decode(item.value) for item in await self._control.list(_RUNNING, limit=100)]
+        parts = {run.bucket: JobStatus(is_running=True, error=run.obstacle) for run in runs}
+        return JobStatus(is_running=True, parts=parts) if parts else None
+
+    async def _continue(self) -> None:
+        run = self._run
+        while (bucket := await self._registry.find(run.bucket)) and _keys(bucket)[0] == self._key:
+            listed, following = await version_page(self._catalog, bucket, run.after, PAGE_VERSIONS)
+            is_enabled = True
+            for group in _groups(listed):
+                current = await self._registry.find(run.bucket) or bucket
+                setting = await self._compressor.ingest.compression.setting_of(current)
+                if not (is_enabled := setting.is_enabled):
+                    break
+                await gather(
+                    [self._visit(bucket, one, setting) for one in group], cancel_on_error=False
+                )
+                run.after = group[-1][:2]
+                run.examined_bytes += sum(one.size for one in group)
+                await self._checkpoint()
+            if following is None or not is_enabled:
+                await self._save()
+                obstacle = "" if is_enabled else "compression was switched off"
+                await CompressionRuns(self._control).end(bucket, run, self._clock.now(), obstacle)
+                _log.info(
+                    "compression_ended",
+                    bucket=run.bucket,
+                    saved_bytes=run.saved_bytes,
+                    failed=run.failed,
+                )
+                return
+            run.after = following
+        await self._control.delete(self._key)
+
+    async def _visit(
+        self, bucket: BucketRecord, listed: Listed, setting: CompressionSetting
+    ) -> None:
+        try:
+            version = (await self._catalog.find(bucket, listed.key, listed.version_id)).version
+            if version is None or version.compression or not version.size:
+                return
+            if is_eligible(version, setting):
+                await self._compress(bucket, version)
+            else:
+                self._run.skipped += 1
+        except InvalidPart:
+            pass  # A client has deleted the version.
+        except MarginReached:
+            raise StorageFull(_NO_SPACE) from None
+        except OBJECT_ERRORS as error:
+            name = object_key_of(listed.key).decode(errors="replace")
+            _log.error("compression_failed", bucket=bucket.name, key=name, cause=str(error))
+            self._run.failed += 1
+            self._run.last_failure = f"{name}: {error}"
+
+    async def _compress(self, bucket: BucketRecord, version: ObjectVersion) -> None:
+        key, body = await self._keys.of_version(version, None), version.body
+        if body.upload_id is None:
+            saved = await self._compressor.compress(bucket, version, None, key)
+            self._run.saved_bytes += saved
+            return
+        for span in slices(body, 0, version.size):
+            (part,) = await self._catalog.find_parts(
+                bucket, version.key, body.upload_id, [span.number]
+            )
+            if part.compression is None:
+                saved = await self._compressor.compress(bucket, version, part, key)
+                self._run.saved_bytes += saved
+            await self._checkpoint()
+
+    async def _checkpoint(self) -> None:
+        if (busy_s := self._clock.monotonic_s() - self._saved_s) >= SAVE_S:
+            self._saved_s = float(
+                "inf"
+            )  # The other tasks of a group must not save at the same time.
+            await self._save()
+            await self.throttle(busy_s, 100 if self.subject else 50)
+            self._saved_s = self._clock.monotonic_s()
+
+    async def _save(self, obstacle: str = "") -> None:
+        self._run.obstacle = obstacle
+        revision = await self._control.put(
+            self._key, _RUN.encode(self._run), expected_revision=self._revision
+        )
+        if revision is None:
+            raise _SupersededError
+        self._revision = revision
+
+
+def _groups(listed: Sequence[Listed]) -> Iterator[list[Listed]]:
+    """Small versions are compressed concurrently, so that they share commits."""
+    group: list[Listed] = []
+    for one in listed:
+        group.append(one)
+        if (
+            len(group) == _GROUP_VERSIONS
+            or sum(each.size for each in group) >= _GROUP_BYTES
+            or one is listed[-1]
+        ):
+            yield group
+            group = []

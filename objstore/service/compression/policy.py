@@ -1,0 +1,61 @@
+"""Which writes are compressed: the bucket's setting, or else the server's, or else the default in the control store."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
+from objstore.model.errors import InvalidArgument
+from objstore.model.features import COMPRESSION
+from objstore.model.objects import BucketRecord
+from objstore.model.stored_form import CompressionSetting
+from objstore.model.versioned import RecordCodec
+from objstore.service.optional_feature import OptionalFeature
+
+__all__ = ["DEFAULT_KEY", "CompressionPolicy"]
+
+DEFAULT_KEY: Final = "compression"
+_CODEC: Final = RecordCodec(CompressionSetting, version=1)
+
+
+class CompressionPolicy:
+    """`fixed` is the default from the server's settings, which overrides the stored one."""
+
+    def __init__(self, control: ControlStore, fixed: CompressionSetting | None = None) -> None:
+        self.fixed = fixed
+        self.gate = FeatureGate(control)
+        self._control = control
+        self._cache = ControlCache[CompressionSetting](control)
+        self._feature = OptionalFeature(self.gate, COMPRESSION, raises_level=True)
+
+    async def default(self) -> CompressionSetting:
+        if self.fixed is not None:
+            return self.fixed
+        cached = self._cache.entries()
+        if (
+            not cached
+        ):  # A listing reads only the mirror, whereas `get` asks etcd for a missing item.
+            items = await self._control.list(DEFAULT_KEY, limit=1)
+            cached[DEFAULT_KEY] = _CODEC.decode(items[0].value) if items else CompressionSetting()
+        return cached[DEFAULT_KEY]
+
+    async def set_default(self, setting: CompressionSetting) -> None:
+        """Raises `UpgradeIncomplete`, and `InvalidArgument` if the change would have no effect."""
+        if self.fixed not in {None, setting}:
+            raise InvalidArgument(
+                "The server's setting `compression` (or MINIO_COMPRESSION_ENABLE) decides the default. "
+                "Change it and restart the server, or change single buckets."
+            )
+        if setting.is_enabled:
+            await self.gate.require(COMPRESSION)
+        await self._control.put(DEFAULT_KEY, _CODEC.encode(setting))
+
+    async def setting_of(self, bucket: BucketRecord) -> CompressionSetting:
+        return bucket.compression or await self.default()
+
+    async def covers(self, bucket: BucketRecord, *, is_encrypted: bool) -> bool:
+        """Return whether to compress a write. While any node runs an older release, nothing is compressed."""
+        setting = await self.setting_of(bucket)
+        return setting.covers(is_encrypted=is_encrypted) and await self._feature.is_enabled()
