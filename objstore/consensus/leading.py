@@ -1,4 +1,4 @@
-"""The leader role: propose, replicate, commit, confirm reads, change membership and transfer leadership.
+"""The leader role: propose, replicate, commit, confirm reads and transfer leadership.
 
 Entries are packed into messages only when the caller takes the next batch of work (`Ready`), so all proposals since the previous
 batch are sent together. To confirm leadership for reads, the leader sends one empty append to every follower on behalf of all
@@ -12,19 +12,11 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 
 from objstore.consensus.following import Follower
-from objstore.consensus.membership import (
-    NO_REPLICA,
-    ChangeKind,
-    Membership,
-    MembershipChange,
-    ReplicaId,
-    encode_membership,
-)
+from objstore.consensus.membership import NO_REPLICA, ReplicaId
 from objstore.consensus.messages import (
     AppendReply,
     AppendRequest,
     Entry,
-    EntryKind,
     EpochRefused,
     InstallImage,
     ReplicaImage,
@@ -51,7 +43,7 @@ Rejection = NotLeader | SlowDown | OperationAborted
 
 
 class Leader(Follower):
-    """The leader side of a replica: replication, commit, linearizable reads and membership changes."""
+    """The leader side of a replica: replication, commit and linearizable reads."""
 
     __slots__ = (
         "_durable",
@@ -449,45 +441,7 @@ class Leader(Follower):
                 agreed.append(peer)
         return has_majority(self._membership.voters, agreed)
 
-    # --- rule 7: membership and images
-
-    def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
-        """Append a membership change to the log. It takes effect before it commits, and is undone if its entry is truncated."""
-        if self._role is not LEADER or self._transfer_target:
-            return self._not_leader()
-        reason = self._change_error(change)
-        if reason:
-            return OperationAborted(reason, replica=change.replica)
-        membership = change.applied_to(self.membership)
-        if membership is None:
-            return OperationAborted(
-                "the change is not valid for the current membership", replica=change.replica
-            )
-        return self._append_membership(membership, now)
-
-    def _append_membership(self, membership: Membership, now: Instant) -> int:
-        index = self._log.last_index + 1
-        payload = encode_membership(membership)
-        self._append((Entry(self._epoch, index, payload, EntryKind.MEMBERSHIP),))
-        self._inflight_bytes += len(payload)
-        self._trace("membership", index=index, voters=",".join(membership.voters))
-        self._reset_progress(probe_next=index)
-        self._wake(now)
-        return index
-
-    def _change_error(self, change: MembershipChange) -> str:
-        """Return why a membership change is not allowed now, or "" if it is (`DESIGN.md` rule 7)."""
-        if not self.is_replicated and self._applied < self._log.last_index:
-            return "entries of the single-replica log are not applied yet"
-        if not self._has_committed_no_op:
-            return "the epoch has not committed its first entry"
-        if self._memberships[-1][0] > self._commit:
-            return "another membership change is not committed yet"
-        if change.replica == self.replica:
-            return "a leader cannot change its own membership: transfer leadership first"
-        if change.kind is ChangeKind.PROMOTE and self._match_of(change.replica) < self._commit:
-            return "the learner has not caught up"
-        return ""
+    # --- rule 7: old entries and images
 
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
         """Arrange for a follower to catch up when the log entries that it needs are no longer in memory.

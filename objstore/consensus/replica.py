@@ -5,7 +5,8 @@ violation is detected. The rules are spread over this chain of classes, base cla
 
     ReplicaState   promises (rule 1), current membership (rule 7), commit and applied indexes
     Follower       append, truncate, image, promise, serve fetches (rules 1, 4, 5)
-    Leader         propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
+    Leader         propose, replicate, commit, confirm reads, send images, transfer leadership (rules 5, 6, 7)
+    Reconfigurer   change membership (rule 7)
     Candidate      collect promises, fetch the most up-to-date log, start to lead (rules 1, 2, 3)
     PartitionLog   the public interface: receive, timers, Ready
 
@@ -18,12 +19,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.consensus.log import ReplicaLog
-from objstore.consensus.membership import (
-    NO_REPLICA,
-    Membership,
-    ReplicaId,
-    decode_membership,
-)
+from objstore.consensus.membership import NO_REPLICA, Membership, ReplicaId, decode_membership
 from objstore.consensus.messages import MEMBERSHIP, Entry, Epoch, Message, ReplicaImage
 from objstore.consensus.ready import (
     FOLLOWER,

@@ -18,7 +18,6 @@ and queries the others again, so one dead replica never blocks a takeover that a
 
 from __future__ import annotations
 
-from objstore.consensus.leading import Leader
 from objstore.consensus.membership import NO_REPLICA, Membership, ReplicaId, encode_membership
 from objstore.consensus.messages import (
     Entry,
@@ -32,13 +31,14 @@ from objstore.consensus.messages import (
 )
 from objstore.consensus.quorum import has_majority
 from objstore.consensus.ready import CANDIDATE, FOLLOWER, LEADER, LogConfig, LogState
+from objstore.consensus.reconfiguring import Reconfigurer
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant
 
 __all__ = ["Candidate"]
 
 
-class Candidate(Leader):
+class Candidate(Reconfigurer):
     """The election logic of a replica: once assigned as leader, it collects votes and missing entries before it serves."""
 
     __slots__ = ("_awaits_all", "_promises", "_retry_at", "_source")

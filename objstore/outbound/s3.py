@@ -20,13 +20,13 @@ from urllib.parse import quote, urlsplit
 import msgspec
 
 from objstore.lazy_imports import aiohttp, yarl
-from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.targets import Target
 from objstore.outbound.credentials import CredentialCache, Credentials, ProviderChain
 from objstore.outbound.errors import OutboundError, transport_error
 from objstore.outbound.proxy import Proxy, proxy_for
 from objstore.outbound.regions import Route
+from objstore.outbound.s3_response import Download, Response, entry_error, s3_error
 from objstore.outbound.tls import client_context
 from objstore.s3 import xml
 from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
@@ -35,9 +35,7 @@ from objstore.s3.signature.client import ClientSigner
 
 __all__ = [
     "Body",
-    "Download",
     "Query",
-    "Response",
     "S3Client",
     "S3Endpoint",
     "Stream",
@@ -47,23 +45,13 @@ __all__ = [
 Query: TypeAlias = Mapping[str, str | bytes]
 """Parameters, not yet encoded. A subresource such as `tagging` has an empty value."""
 
-_DOCUMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
 _UNSIGNED: Final = "UNSIGNED-PAYLOAD"
-_RETRYABLE_CODES: Final = frozenset(
-    {"BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestTimeout", "SlowDown"}
-)  # fmt: skip
 _CREDENTIAL_CODES: Final = frozenset(
     {"ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "InvalidTokenId", "SignatureDoesNotMatch", "TokenRefreshRequired"}
 )  # fmt: skip
 _CORRECTIONS_MAX: Final = 3
 """One request can need new credentials, the endpoint's region, and then the bucket's region."""
-_HINTS: Final = {
-    "ExpiredToken": "renew the session, or use an AWS profile that renews it",
-    "InvalidAccessKeyId": "check the access key",
-    "SignatureDoesNotMatch": "check the secret key",
-    "RequestTimeTooSkewed": "check the clocks of both machines",
-}
 
 
 class S3Endpoint(msgspec.Struct, frozen=True):
@@ -126,68 +114,6 @@ class _Request(msgspec.Struct, frozen=True):
     def reads_object(self) -> bool:
         is_read = self.method in ("GET", "HEAD") and bool(self.key)
         return is_read and set(self.query or ()) <= {"versionId", "partNumber"}
-
-
-class Response(msgspec.Struct, frozen=True):
-    """A complete successful response. Header names are in lower case."""
-
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-    def document(self, root: str) -> xml.Element:
-        """Parse the body. S3 can report an error in the body of a 200 response."""
-        found = _parse(self.body)
-        if found is not None and found.name == "Error":
-            raise _s3_error(self, "the server")
-        if found is None or found.name != root:
-            cause = f"the response is not a complete {root} document; check that the address is an S3 endpoint"
-            raise OutboundError(cause, retryable=True)
-        return found
-
-
-class Download:
-    """A successful response whose body has not been read. Header names are in lower case."""
-
-    def __init__(self, response: aiohttp.ClientResponse, host: str) -> None:
-        self.status = response.status
-        headers: dict[str, str] = {}
-        for sent, value in response.headers.items():
-            name = sent.lower()
-            headers[name] = f"{headers[name]},{value}" if name in headers else value
-        self.headers = headers
-        self._content = response.content
-        self._host = host
-        self.release = response.release
-
-    def is_transcoded(self, size: int | None) -> bool:
-        """Whether the body seems to be compressed or decompressed in transit. `size` is its expected length, if known."""
-        encoding = self.headers.get("content-encoding", "identity")
-        length = self.headers.get("content-length")
-        return (
-            length is None
-            or (size is not None and length != str(size))
-            or self.headers.get("etag", "").startswith("W/")
-            or self.headers.get("x-goog-stored-content-encoding", encoding) != encoding
-        )
-
-    async def chunks(self) -> AsyncIterator[bytes]:
-        """Yield the body. Raises `OutboundError` if it ends before its Content-Length."""
-        try:
-            while chunk := await self._content.readany():
-                yield chunk
-        except (aiohttp.ClientError, OSError) as error:
-            raise transport_error(error, self._host) from error
-
-    async def read(self, bytes_max: int = _DOCUMENT_BYTES_MAX) -> bytes:
-        pieces, size = [], 0
-        async for chunk in self.chunks():
-            pieces.append(chunk)
-            size += len(chunk)
-            if size > bytes_max:
-                cause = f"{self._host} sent a response of more than {bytes_max} bytes"
-                raise OutboundError(cause, retryable=False)
-        return b"".join(pieces)
 
 
 class S3Client:
@@ -319,7 +245,7 @@ class S3Client:
         with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
             outcomes = msgspec.msgpack.decode(response.body, type=list[MergeOutcome])
             if len(outcomes) == len(entries):
-                return [_entry_error(outcome, self.host) for outcome in outcomes]
+                return [entry_error(outcome, self.host) for outcome in outcomes]
         cause = f"{self.host} sent an invalid response to a batch"
         raise OutboundError(cause, retryable=True, status=response.status)
 
@@ -391,7 +317,7 @@ class S3Client:
             body = b""
         finally:
             download.release()
-        raise _s3_error(Response(download.status, download.headers, body), route.host)
+        raise s3_error(Response(download.status, download.headers, body), route.host)
 
     async def _send(
         self, request: _Request, route: Route, keys: Credentials
@@ -567,49 +493,3 @@ def _target(bucket: str, key: bytes, query: Query | None) -> tuple[str, str]:
         for name, value in (query or {}).items()
     ]
     return path, canonical_query(pairs).decode("ascii")
-
-
-def _parse(body: bytes) -> xml.Element | None:
-    try:
-        return xml.decode(body.lstrip(), bytes_max=_DOCUMENT_BYTES_MAX)
-    except ObjstoreError:
-        return None
-
-
-def _entry_error(outcome: MergeOutcome, host: str) -> OutboundError | None:
-    status, code = outcome.status, outcome.code
-    if outcome == MergeOutcome():
-        return None
-    cause = f"{host} responded with {status} {code}: {outcome.message}"
-    return OutboundError(cause, retryable=status >= 500 and status != 501, status=status, code=code)
-
-
-def _s3_error(response: Response, host: str) -> OutboundError:
-    document = _parse(response.body)
-    fields = {child.name: child.text for child in document.children} if document else {}
-    if response.body.startswith(b"{"):  # The admin APIs report errors as JSON.
-        with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
-            found = msgspec.json.decode(response.body)
-            fields = {name.capitalize(): str(value) for name, value in found.items()}
-    status, code = response.status, fields.get("Code", "")[:100]
-    cause = f"{host} responded with {status} {code}".rstrip()
-    if message := " ".join(fields.get("Message", "").split())[:300].rstrip("."):
-        cause += f": {message}"
-    region = response.headers.get("x-amz-bucket-region") or fields.get("Region", "")
-    if region and (status == 301 or code == "AuthorizationHeaderMalformed"):
-        cause += f"; use the region {region[:50]} and its endpoint"
-    elif 300 <= status < 400:
-        cause += "; redirects are not followed, so use the final address"
-    elif code in _HINTS:
-        cause += f"; {_HINTS[code]}"
-    retryable = (
-        (status >= 500 and status != 501) or status in (408, 429) or code in _RETRYABLE_CODES
-    )
-    return OutboundError(
-        cause,
-        retryable=retryable,
-        status=status,
-        code=code,
-        region=region,
-        host_id=fields.get("HostId", ""),
-    )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.config.settings import setting_rows
-from objstore.model import errors, limits
+from objstore.model import error_kinds, errors, limits
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operations import OPERATIONS, check_table
 from tests.kit.error_classes import error_leaves
@@ -18,7 +18,7 @@ def test_every_error_leaf_has_its_row() -> None:
     unmapped = [
         kind.__name__
         for kind in error_leaves()
-        if kind not in ERROR_CODES and kind.__module__ == errors.__name__
+        if kind not in ERROR_CODES and kind.__module__ in (errors.__name__, error_kinds.__name__)
     ]
     assert not unmapped
 
