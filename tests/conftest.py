@@ -20,10 +20,7 @@ import pytest
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
-from objstore.drives import monitor as drive_monitor
 from objstore.metadata.partitioning import CLUSTER_SPREAD
-from objstore.metadata.replicas import host as replica_host
-from objstore.metadata.replicas import read_thread
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_members import EtcdMembers
@@ -31,7 +28,7 @@ from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.etcd_versions import etcd_programs
 from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.tuning import tune
+from tests.kit.machines.tuning import BUSY_MACHINE, tune, with_timeouts
 from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
@@ -200,15 +197,17 @@ def three_drives():
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _no_stall_detection():
-    """Keep a slow test disk from counting as a hung drive in this process. A test about stalls sets `STALLED_S` itself.
-
-    Server processes that tests start keep the product's limits.
-    """
+def _busy_machine():
+    """Keep a slow test disk from counting as a hung drive in this process. Server processes have their own timeouts."""
     with pytest.MonkeyPatch.context() as patch:
-        for module in (replica_host, read_thread, drive_monitor):
-            patch.setattr(module, "STALLED_S", 600.0)
+        tune(BUSY_MACHINE, patch.setattr)
         yield
+
+
+@pytest.fixture
+def set_timeouts(monkeypatch):
+    """A function that changes fields of this process's `Timeouts` until the test ends."""
+    return lambda **seconds: tune(with_timeouts(**seconds), monkeypatch.setattr)
 
 
 @pytest.fixture(scope="module")

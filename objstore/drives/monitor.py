@@ -35,6 +35,7 @@ from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 import apsw
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import same_directory
@@ -70,7 +71,6 @@ __all__ = [
 T = TypeVar("T")
 _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 
-POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
 """The monitor polls a drive faster once its free space is within this many bytes of the reserve that must stay free."""
@@ -90,11 +90,8 @@ RETRY_TIMEOUT_S: Final = 12.0
 A catalog that is corrupt or may have lost writes is discarded only once the other drives hold all committed log entries. If the
 wait times out, the catalog is kept.
 """
-STALLED_S: Final = 1.0
-"""The time after which a drive counts as hung if it has pending operations and completes none of them."""
 GUARD_EVERY_S: Final = 0.2
 PROBE_NAME: Final = "objstore-probe"
-PROBE_EVERY_S: Final = 10.0
 _OTHER_DRIVE: Final = "it holds another drive of this node: restart the node to use it"
 _log = structlog.get_logger("objstore.drives")
 
@@ -225,7 +222,8 @@ class DriveMonitor:
                 is_near_reserve = health.is_near_reserve or (
                     health.lacks_room and count < FAST_POLLS
                 )
-                await asyncio.sleep(until_tick(FAST_POLL_S if is_near_reserve else POLL_INTERVAL_S))
+                pause_s = FAST_POLL_S if is_near_reserve else timeouts.current.drive_poll_s
+                await asyncio.sleep(until_tick(pause_s))
         finally:
             thread.close(cancels=True)
 
@@ -447,7 +445,7 @@ async def suspend_hung_drives(
     lag = SchedulingLag()
     while True:
         drives = in_service()
-        limit_s = STALLED_S + lag.allowance_s(monotonic())
+        limit_s = timeouts.current.stall_s + lag.allowance_s(monotonic())
         hanging = [drive for drive in drives if drive.stalled_s > limit_s]
         are_many = len(hanging) > max(1, drives_count // 3)
         for drive in drives:
@@ -458,7 +456,7 @@ async def suspend_hung_drives(
                 _log.warning("drive_hangs", drive=drive.drive_id)
                 drive.suspend("drive hangs")
         is_active = any(drive.stalled_s or drive.is_suspended for drive in drives)
-        await lag.sleep(until_tick(GUARD_EVERY_S if is_active else STALLED_S / 2))
+        await lag.sleep(until_tick(GUARD_EVERY_S if is_active else timeouts.current.stall_s / 2))
 
 
 def check_directory(data_dir: DataDirectory) -> DriveState:
@@ -518,7 +516,7 @@ def _last_change(directory: Path) -> int:
 
 def _probe(data_dir: DataDirectory) -> DriveState:
     """Write and sync a test file, so that a filesystem failure is detected even on an idle drive."""
-    data_dir.probe_at = monotonic() + PROBE_EVERY_S
+    data_dir.probe_at = monotonic() + timeouts.current.drive_probe_s
     try:
         verify_writable(data_dir)
     except DriveUnavailable as error:

@@ -5,7 +5,7 @@ the position of their mirrors, and counts a response only after all its processe
 
 A node that has written a change asks every node to confirm it. Each confirmation also reports the leases that the confirming node
 has granted. The writer responds when a majority has confirmed, and every other lease that may predate the change has expired. The
-two majorities share a node, so no such lease is missed. A node that has been offline for `LEASE_S` holds none and delays nothing.
+two majorities share a node, so no such lease is missed. A node that has been offline for `lease_s` holds none and delays nothing.
 
 A node that reaches no majority renews its lease with a write to etcd. A writer sees that item in its own mirror.
 """
@@ -21,6 +21,7 @@ from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.lease import WAIT_S, Lease
 from objstore.cluster.control.mirror_messages import Position
@@ -35,16 +36,14 @@ from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
 from objstore.tasks import cancel_and_wait, until_tick
 
-__all__ = ["LEASES", "LEASE_S", "ServingLeases"]
+__all__ = ["LEASES", "ServingLeases"]
 
-LEASE_S: Final = 2.1
-"""The longest time for which a failed node delays a change."""
 LEASES: Final = "leases/"
 """Key prefix of the leases that are renewed through etcd. The node ID follows it."""
 _USABLE_SHARE: Final = 0.9 / 1.1
 """The holder ends its lease early, because its clock may run 10% slow and a writer's 10% fast. chrony slews by up to 8.3%."""
 _OLD_LEASE_S: Final = 1.8
-"""How long release 0.2.0 waits for a lease. It uses its own for 1.71 s, which `LEASE_S` covers."""
+"""How long release 0.2.0 waits for a lease. It uses its own for 1.71 s, which `lease_s` covers."""
 _LONG_LEASE_LEVEL: Final = 4
 _ROUND_S: Final = 0.5
 """After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. The last before the expiry adds etcd."""
@@ -55,7 +54,7 @@ _NOT_READY_S: Final = 3.0
 _LEASE_LEVEL: Final = 3
 """Releases below this feature level neither hold nor grant leases."""
 
-_GRANT: Final = Method[str, tuple[int, ...]]("control.lease", LEASE_S, is_control=True)
+_GRANT = Method[str, tuple[int, ...]]("control.lease", timeouts.current.lease_s, is_control=True)
 """Takes the ID of the calling node, and returns the position that it must reach."""
 _RELEASE: Final = Method[str, None]("control.release", 0.5)
 """Takes the ID of a node that has stopped serving, so that no change waits for its lease."""
@@ -167,7 +166,7 @@ class ServingLeases:
 
     def _outstanding(self) -> dict[str, float]:
         """Return the seconds left of each granted lease. The previous run of this node may have granted one to every member."""
-        oldest_s = self._now_s() - LEASE_S
+        oldest_s = self._now_s() - timeouts.current.lease_s
         self._granted = {node: at_s for node, at_s in self._granted.items() if at_s > oldest_s}
         earlier = self._members() if self._started_s > oldest_s else ()
         granted = {str(member.node_id): self._started_s for member in earlier} | self._granted
@@ -178,7 +177,8 @@ class ServingLeases:
         for item in await self._mirror.list(LEASES):
             if self._seen.get(item.key, (0, 0.0))[0] != item.revision:
                 self._seen[item.key] = item.revision, self._now_s()
-        return {key.removeprefix(LEASES): at_s + LEASE_S for key, (_, at_s) in self._seen.items()}
+        lease_s = timeouts.current.lease_s
+        return {key.removeprefix(LEASES): at_s + lease_s for key, (_, at_s) in self._seen.items()}
 
     async def _apply_locally(self) -> None:
         async with self._applying:
@@ -250,7 +250,7 @@ class ServingLeases:
 
     def _usable_s(self) -> float:
         """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
-        return _USABLE_SHARE * (_OLD_LEASE_S if self._is_mixed() else LEASE_S)
+        return _USABLE_SHARE * (_OLD_LEASE_S if self._is_mixed() else timeouts.current.lease_s)
 
     async def _renew_at(self, source: RemoteNode | None) -> None:
         asked_s = self._now_s()

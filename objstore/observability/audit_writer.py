@@ -19,6 +19,7 @@ from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import AuditCounts
@@ -30,7 +31,6 @@ STDOUT: Final = "-"
 BUFFER_BYTES: Final = 32 * MIB
 CLOSE_S: Final = 5.0
 """The longest that a shutdown waits for the destination."""
-STALLED_S: Final = 10.0
 _INTERVAL_S: Final = 0.1
 _REPORT_S: Final = 10.0
 _FILE_BATCH_BYTES: Final = 256 * 1024
@@ -85,7 +85,8 @@ class AuditWriter:
 
     def append(self, line: bytes) -> None:
         buffered_bytes = self._appended_bytes - self._written_bytes
-        is_stalled = buffered_bytes and monotonic() - self._caught_up_s > STALLED_S
+        behind_s = monotonic() - self._caught_up_s
+        is_stalled = buffered_bytes and behind_s > timeouts.current.audit_stall_s
         if is_stalled and self._report("audit_log_stalled", buffered_bytes=buffered_bytes):
             self._counts.write_errors += 1
         if buffered_bytes + len(line) > BUFFER_BYTES:

@@ -17,6 +17,7 @@ from functools import partial
 from itertools import chain
 from typing import Final, TypeAlias
 
+from objstore import timeouts
 from objstore.model.errors import (
     Corrupt,
     DriveUnavailable,
@@ -37,8 +38,6 @@ __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard
 
 CODING_THREAD_BYTES_MIN: Final = 4 * MIB + 1
 """Smaller amounts are encoded and decoded on the event loop, which they block for less than 1 ms."""
-_READ_SLOW_S: Final = 2.0
-"""After this time, a read turns to another drive if there is one."""
 
 LossReport: TypeAlias = Callable[[DataId], Awaitable[None]]
 """Records that data is unreadable. The failing read awaits it, so that the record exists before the client's next request."""
@@ -195,7 +194,7 @@ class BlockReader:
                 payloads,
                 Sources(first, order, wanted, scheme.k),
                 times=self._ways.times if self._ways and is_remote else None,
-                slow_s=_READ_SLOW_S,
+                slow_s=timeouts.current.slow_read_s,
             )
             if errors:
                 raise await self._read_error(errors, usable=len(payloads), needed=scheme.k)
@@ -230,7 +229,7 @@ class BlockReader:
         try:
             if is_last:  # The drive has its own deadline.
                 return await drive.read(shard_id, start=start, length=length)
-            async with asyncio.timeout(_READ_SLOW_S):
+            async with asyncio.timeout(timeouts.current.slow_read_s):
                 return await drive.read(shard_id, start=start, length=length)
         except TimeoutError as error:
             raise DriveUnavailable("drive did not respond in time", drive=str(drive_id)) from error

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
 
+from objstore import timeouts
 from objstore.model.names import DataId
 from objstore.model.objects import Scheme
 from objstore.replication.coding import has_code
@@ -19,9 +19,6 @@ from objstore.replication.locations import Drives, ShardLocations
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["Fallbacks", "attempt_id"]
-
-_WARY_S: Final = 15.0
-"""How long uploads avoid a scheme after it failed. Drives may be full, or unresponsive but not yet marked offline."""
 
 
 class Fallbacks:
@@ -48,7 +45,7 @@ class Fallbacks:
         return can_write(scheme, count_by_node(online, homes.nodes).values(), homes.tolerance)
 
     def note_failure(self, scheme: Scheme) -> None:
-        self._wary_until_s[scheme] = _now_s() + _WARY_S
+        self._wary_until_s[scheme] = _now_s() + timeouts.current.fallback_s
 
 
 def attempt_id(data_id: DataId, attempt: int) -> DataId:

@@ -16,7 +16,8 @@ from tests.kit.machines.etcd_cluster import EtcdCluster
 from tests.kit.machines.membership_plans import CAUSES, ENDINGS, KINDS, plan_of
 from tests.kit.machines.membership_sequence import MembershipSequence
 from tests.kit.machines.mixed_cluster import CURRENT
-from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.tiers import extended
 
 SEEDS = (436, 867, 13355)
@@ -25,7 +26,7 @@ COUNT = int(os.environ.get("OBJSTORE_SEQUENCES", "1" if "OBJSTORE_SEED" in os.en
 TUNED = {
     **few_partitions(8),
     **FEW_FOLDERS,
-    **NO_STALL_DETECTION,
+    **BUSY_MACHINE,
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 2.0,
     "objstore.membership.etcd_members._LOOK_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,

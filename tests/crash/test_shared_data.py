@@ -25,7 +25,8 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.testing.raw_client import RawCall, RawClient
-from tests.kit.machines.warm_server import NO_STALL_DETECTION, SMALL, WarmServer
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
@@ -40,7 +41,7 @@ SIZES = (100, 150_000, 600_000)
 """Inline, replicated and erasure-coded."""
 TUNED = (
     SMALL
-    | NO_STALL_DETECTION
+    | BUSY_MACHINE
     | {
         "objstore.jobs.gc._IDLE_S": 0.1,
         "objstore.jobs.repair._IDLE_S": 0.1,

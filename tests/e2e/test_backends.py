@@ -39,14 +39,15 @@ from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get
 from tests.kit.machines.plaintext import files_with
-from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import extended
 
 PARTITIONS = 32
 """Of a replicated catalog here: as many as the bucket `spread` needs."""
-TUNED = few_partitions(PARTITIONS) | FEW_FOLDERS | NO_STALL_DETECTION
+TUNED = few_partitions(PARTITIONS) | FEW_FOLDERS | BUSY_MACHINE
 BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
 """Nodes, and drives per node."""
 COORDINATOR_JOBS = {

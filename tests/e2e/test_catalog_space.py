@@ -12,7 +12,8 @@ import pytest
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.model.limits import MIB
 from tests.kit.machines.mixed_cluster import MixedCluster
-from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import extended
@@ -24,7 +25,7 @@ NEVER_IDLE = {
     "objstore.metadata.unreplicated.writer.IDLE_S": 600.0,
 }
 """The writers count as busy, however slowly the test sends its requests."""
-TUNED = few_partitions(32) | FEW_FOLDERS | NO_STALL_DETECTION | NEVER_IDLE
+TUNED = few_partitions(32) | FEW_FOLDERS | BUSY_MACHINE | NEVER_IDLE
 
 
 @pytest.fixture(

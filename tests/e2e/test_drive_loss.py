@@ -13,6 +13,7 @@ from botocore.config import Config
 from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from tests.kit.machines.files import wipe
+from tests.kit.machines.tuning import with_timeouts
 from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
 
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.system
 MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {
-    "objstore.drives.monitor.POLL_INTERVAL_S": 0.05,
+    **with_timeouts(drive_poll_s=0.05),
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebuild._IDLE_S": 0.1,

@@ -10,14 +10,15 @@ import pytest
 
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
-from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
 TUNED = {
     **few_partitions(32),
     **FEW_FOLDERS,
-    **NO_STALL_DETECTION,
+    **BUSY_MACHINE,
     "objstore.tasks._BACKOFF_S": 0.001,
     "objstore.tasks._FORGOTTEN_S": 0.0,
     "objstore.server.serve._PRELOAD_DELAY_S": 0.0,

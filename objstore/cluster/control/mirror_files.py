@@ -12,10 +12,11 @@ from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from time import monotonic
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import apsw
 
+from objstore import timeouts
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.lineage import REPAIRS, SESSIONS, STAMPS, ControlDump
 from objstore.cluster.control.mirror_messages import Position
@@ -27,9 +28,6 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgot
 __all__ = ["MirrorFiles"]
 
 T = TypeVar("T")
-
-_FLUSH_S: Final = 6.0
-"""A drive that takes longer for a write counts as hanging. On an overloaded machine, a healthy one can take 3 seconds."""
 
 
 class MirrorFiles:
@@ -60,7 +58,8 @@ class MirrorFiles:
     def successor(self) -> Path | None:
         """Return a complete copy if the first file's drive hangs."""
         idle = (path for path, replica in self._copies.items() if replica.is_idle)
-        return next(idle, None) if monotonic() > self._writing_since_s + _FLUSH_S else None
+        is_stalled = monotonic() > self._writing_since_s + timeouts.current.mirror_stall_s
+        return next(idle, None) if is_stalled else None
 
     def failed(self) -> list[Path]:
         files = {self._path: self._replica, **self._copies}
@@ -185,7 +184,7 @@ class MirrorFiles:
         """Prefer a copy, because the first file is being given up."""
         for path, replica in self._copies.items():
             with suppress(DriveUnavailable, TimeoutError, apsw.Error, CorruptRecord):
-                async with asyncio.timeout(_FLUSH_S):
+                async with asyncio.timeout(timeouts.current.mirror_stall_s):
                     await replica.flush()
                 with closing(ControlReader(path)) as reader:
                     return _dump(reader)

@@ -16,6 +16,7 @@ from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
@@ -34,11 +35,6 @@ from objstore.tasks import supervise, until_tick, wait_for_event
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
-WRITE_S: Final = 2.5
-"""The timeout for one round of coordinator election and leader assignment.
-
-A timeout is needed because etcd may drop a write without a response while it elects its own leader. The round is then retried.
-"""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
@@ -115,7 +111,7 @@ class CoordinatorDriver:
         Each loop has its own task, so that a slow job cannot delay the replacement of a failed leader.
         """
         await supervise(
-            partial(self._repeat, "step", self.step, WRITE_S, self._wake_step),
+            partial(self._repeat, "step", self.step, timeouts.current.election_s, self._wake_step),
             partial(self._repeat, "probe", self.probe, PROBE_S, asyncio.Event()),
             partial(self._repeat, "duties", partial(self.run_jobs, jobs), None, self._wake_jobs),
         )

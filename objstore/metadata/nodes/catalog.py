@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.msgpack import encode
 
+from objstore import timeouts
 from objstore.clock import boot_time_s
 from objstore.consensus import ReplicaId
 from objstore.metadata.lookups import submit_to_each
@@ -38,7 +39,6 @@ from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, 
 from objstore.metadata.pages import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.catalog import rejection_error, timeout_error
-from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.routing import Read, Route, RoutedCatalog
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import NoSuchBucket, NotLeader, SlowDown, StorageFull, Unavailable
@@ -68,7 +68,7 @@ class ClusterCatalog(RoutedCatalog):
         self, partitions: PartitionMap, host: NodeHost, local: LocalPartitions, reads: LocalReads
     ) -> None:
         self._local_reads = reads
-        self.retry_timeout_s = RETRY_TIMEOUT_S
+        self.retry_timeout_s = timeouts.current.retry_s
         self._map = partitions
         self._host = host
         self._local_partitions = local

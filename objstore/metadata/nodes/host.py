@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final
 
+from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
@@ -40,8 +41,6 @@ It does not delay detection, because a drive must be stalled or full for longer 
 """
 RECONCILE_S: Final = 0.4
 """The minimum interval between two rounds of membership changes. These move replicas to where the ring assigns them."""
-DEMOTE_S: Final = 15.0
-"""How long a node is down before its two replicas of a partition become learners (`plan.to_demote`)."""
 RESIGN_S: Final = 5.0
 """How long reads of a damaged row are retried, counted from the leader's request that the coordinator replace it as leader."""
 RESIGN_AGAIN_S: Final = 600.0
@@ -295,7 +294,8 @@ class NodeHost(ReplicaHost):
 
     def align(self) -> None:
         """Ask each local leader to make one membership change toward the replicas that the metadata ring assigns."""
-        absent = {node for node, since in self._down.items() if self.clock() - since >= DEMOTE_S}
+        demote_s = timeouts.current.demote_s
+        absent = {node for node, since in self._down.items() if self.clock() - since >= demote_s}
         unaligned = set(self.unaligned())
         for partition in sorted(self._serving if absent else unaligned.intersection(self._serving)):
             wanted, members = self._members.wanted[partition], self._voters[partition]

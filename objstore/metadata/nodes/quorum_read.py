@@ -21,6 +21,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.nodes.background_calls import BackgroundCalls
@@ -33,8 +34,6 @@ from objstore.rpc.router import Router
 
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 
-HEDGE_S: Final = 0.3
-"""How long a leader waits for one voter's response before it also asks other voters to confirm its leadership for a read."""
 LATE_S: Final = 1.0
 """How long a node stays the last choice for confirming a leader, counted from its slow or failed response."""
 CALLS_MAX: Final = 2
@@ -215,7 +214,7 @@ class _Batcher:
 
     async def _call(self, requests: Mapping[_Request, _Response]) -> None:
         confirmed = b""
-        timer = self._loop.call_later(HEDGE_S, self._note_late, requests.values())
+        timer = self._loop.call_later(timeouts.current.hedge_s, self._note_late, requests.values())
         try:
             confirmed = await CONFIRM.call(self._node, list(requests))
         except ObjstoreError:
@@ -238,7 +237,7 @@ async def _wait_for_late_responses(
     waiting: Collection[asyncio.Future[bool]] = late.keys()
     while waiting and is_assigned():
         done, waiting = await asyncio.wait(
-            waiting, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED
+            waiting, timeout=timeouts.current.hedge_s, return_when=asyncio.FIRST_COMPLETED
         )
         confirming += [late[response] for response in done if response.result()]
         if is_quorum_confirmed(voters, confirming):

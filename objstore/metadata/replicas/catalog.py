@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
+from objstore import timeouts
 from objstore.clock import boot_time_s
 from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
-from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.replicas.read_thread import FileFault, ReadThread
 from objstore.metadata.routing import Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
@@ -122,7 +122,7 @@ class ReplicatedCatalog(RoutedCatalog):
         self.thread: ReadThread[Store] = ReadThread(replicas.hangs, replicas.goes_on)
         self._tracked = _TrackedStores(replicas, self.thread)
         self._reads = SqlCatalog(self._tracked)
-        self.retry_timeout_s = RETRY_TIMEOUT_S
+        self.retry_timeout_s = timeouts.current.retry_s
 
     def close(self) -> None:
         """Stop the read thread."""

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from objstore import timeouts
 from objstore.consensus import ReplicaId
 from objstore.model.names import PartitionId
 from objstore.model.plural import counted
 
 __all__ = ["CopyStatus", "copies_notice"]
 
-STALLED_S: Final = 60.0
 TRANSFERS_MAX: Final = 2
 """How many transfers a copy may take before it is a problem. One restart explains a second transfer."""
 
@@ -37,7 +37,7 @@ class CopyStatus:
 
     def problem(self, now: float) -> str:
         """Return what is wrong with the copy, or an empty text."""
-        if now - self.progress_at > STALLED_S:
+        if now - self.progress_at > timeouts.current.copy_stall_s:
             state = f"has made no progress for {now - self.progress_at:.0f} seconds"
         elif self.transfers > TRANSFERS_MAX:
             state = f"has started {self.transfers} times"

@@ -19,6 +19,7 @@ from typing import Final, Protocol
 import apsw
 import structlog
 
+from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.replicas.events import (
     CannotLead,
@@ -50,14 +51,8 @@ from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
 from objstore.tasks import wait_for_event
 
-__all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
+__all__ = ["AssignmentTable", "ReplicaHost"]
 
-RETRY_TIMEOUT_S: Final = 15.0
-"""How long a catalog command may wait to be committed by a majority of the replicas before it fails."""
-STALLED_S: Final = 1.0
-"""How long a drive operation may take before the drive counts as stalled and the partitions led from it get other leaders."""
-SUSPECT_S: Final = 10.0
-"""How long a replica store on a stalled drive remains ineligible for leadership after the drive responds again."""
 FULL_S: Final = 0.8
 """How long writes to a catalog file must keep failing for lack of space before its drive counts as full.
 
@@ -84,7 +79,7 @@ class ReplicaHost:
     def __init__(
         self, names: AssignmentTable, wanted: Mapping[PartitionId, Sequence[ReplicaId]]
     ) -> None:
-        self.retry_timeout_s = RETRY_TIMEOUT_S
+        self.retry_timeout_s = timeouts.current.commit_s
         self._assignments = names
         self._members = PartitionMembers(wanted)
         self._stores: dict[ReplicaId, ReplicaStore] = {}
@@ -230,7 +225,7 @@ class ReplicaHost:
         return tuple(replica for replica in replicas if replica not in self._stores)
 
     def hangs(self, store: Store) -> None:
-        """Record that a read of a replica store hangs. That store may not lead until `SUSPECT_S` after the read returns."""
+        """Record that a read of a replica store hangs. That store may not lead until `suspect_s` after the read returns."""
         for local in self.stores:
             if local is store:
                 self._hanging.add(local)
@@ -503,7 +498,7 @@ class ReplicaHost:
         drive had already stalled recently.
         """
         now = monotonic()
-        before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
+        before = now - timeouts.current.stall_s - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
         known = {s for s in self.stores if now < self._suspect_until.get(s.replica, 0.0)}
         are_many = 2 * len(slow | known) > len(self._stores)
@@ -532,11 +527,11 @@ class ReplicaHost:
         return store is None or not store.is_usable
 
     def _stall(self, store: ReplicaStore) -> None:
-        """Bar a replica store on a stalled drive from leading for `SUSPECT_S`, and fail its pending commands."""
+        """Bar a replica store on a stalled drive from leading for `suspect_s`, and fail its pending commands."""
         now = monotonic()
         if now >= self._suspect_until.get(store.replica, 0.0):
             _log.warning("replica_store_stalled", drive=store.replica)
-        self._suspect_until[store.replica] = now + SUSPECT_S
+        self._suspect_until[store.replica] = now + timeouts.current.suspect_s
         self._stop_serving_from(store)
         store.fail_waiting()
 

@@ -24,6 +24,7 @@ from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, ReplicaId
 from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders, next_steps
@@ -44,14 +45,6 @@ from objstore.model.names import PartitionId
 __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
-FULL_GRACE_S: Final = 0.2
-"""How long leader failover is delayed after a drive becomes full, in case the other drives are about to fill too.
-
-The delay matters because a failover cannot finish once a majority of the partition's drives is full, and the partition would then
-be unreadable.
-"""
-TAKEOVER_S: Final = 1.5
-"""How long an assigned leader may take to start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
 """The maximum timeout for a newly assigned partition leader to start serving requests.
 
@@ -120,7 +113,7 @@ class LocalCoordinator(ReplicaHost):
         """Choose new leaders for the partitions whose leader is unusable or did not start serving in time."""
         usable, responding, now = self._may_lead(), self._responding(), monotonic()
         full = {s.replica: since for s in self.stores if (since := s.full_since) is not None}
-        if any(now - since < FULL_GRACE_S for since in full.values()):
+        if any(now - since < timeouts.current.full_grace_s for since in full.values()):
             return {}
         leading = {store.replica for store in self._serving.values()}
         is_settled = len(self._serving) == len(self._voters) and leading <= usable
@@ -178,7 +171,8 @@ class LocalCoordinator(ReplicaHost):
             for partition, name in fresh.items():
                 self._assigned_at[partition] = now
                 doubled_s = 2 * self._takeover_s.get(partition, 0.0)
-                self._takeover_s[partition] = min(max(TAKEOVER_S, doubled_s), TAKEOVER_S_MAX)
+                limit_s = max(timeouts.current.takeover_s, doubled_s)
+                self._takeover_s[partition] = min(limit_s, TAKEOVER_S_MAX)
                 for replica, store in self._stores.items():
                     if replica == name.leader:
                         store.post(Lead(partition, name.epoch))

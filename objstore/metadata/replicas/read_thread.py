@@ -24,6 +24,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import apsw
 
+from objstore import timeouts
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.model.errors import Corrupt, DriveUnavailable
 
@@ -32,7 +33,6 @@ __all__ = ["FileFault", "ReadThread"]
 S = TypeVar("S")
 T = TypeVar("T")
 
-STALLED_S: Final = 1.0
 WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
@@ -153,9 +153,8 @@ class ReadThread(Generic[S]):
             return
         if self._loop is not None:
             self._watch_later(self._loop)
-        if state.since is None or now - state.since <= STALLED_S + self._scheduling_lag.allowance_s(
-            now
-        ):
+        limit_s = timeouts.current.stall_s + self._scheduling_lag.allowance_s(now)
+        if state.since is None or now - state.since <= limit_s:
             return
         state.is_replaced = True
         item, file = state.item, state.file

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.corruptions import shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
-from tests.kit.machines.warm_server import NO_STALL_DETECTION
+from tests.kit.machines.tuning import BUSY_MACHINE, with_timeouts
 from tests.kit.waiting import wait_until
 
 __all__ = [
@@ -34,12 +34,12 @@ _REDUCED: Final = "REDUCED_REDUNDANCY"
 _SIZES: Final = (100, 40 * KIB, 300 * KIB, MIB + 1, 9 * MIB + 7)
 """Inline, copies, one shard per node, one block, and several blocks."""
 _PARTS: Final = (5 * MIB, 200 * KIB)
-_TUNED: Final = NO_STALL_DETECTION | {
+_TUNED: Final = BUSY_MACHINE | {
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
     "objstore.jobs.gc._IDLE_S": 0.5,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
     "objstore.jobs.repair._IDLE_S": 0.5,
-    "objstore.replication.fallback._WARY_S": 2.0,
+    **with_timeouts(fallback_s=2.0),
 }
 
 

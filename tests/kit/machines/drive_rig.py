@@ -19,7 +19,8 @@ from objstore.observability.fatal import EXIT_CATALOG_FAILED
 from tests.kit.machines.ledger import Ledger, Request
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
-from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
+from tests.kit.machines.tuning import BUSY_MACHINE, with_timeouts
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 
 __all__ = ["FAILOVER_S", "SERVING", "DriveRig", "drive_rig", "limit", "summary"]
@@ -34,13 +35,12 @@ _SIZE_MIB: Final = 1024
 _TUNED: Final = {
     **few_partitions(8),
     **FEW_FOLDERS,
-    **NO_STALL_DETECTION,
+    **BUSY_MACHINE,
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
     "objstore.jobs.repair._IDLE_S": 0.5,
     "objstore.membership.etcd_members._LOOK_S": 1.0,
-    "objstore.metadata.nodes.host.DEMOTE_S": 3.0,
-    "objstore.replication.fallback._WARY_S": 2.0,
+    **with_timeouts(demote_s=3.0, fallback_s=2.0),
 }
 Promise = dict[str, Any] | None
 """None if the store does not respond."""

@@ -24,6 +24,7 @@ from objstore.testing.server import ServerFailed
 from tests.kit.clients.wire import Wire, rendered
 from tests.kit.machines.log_pipe import LogPipe, PipedServer
 from tests.kit.machines.places import Filesystems, Folders
+from tests.kit.machines.tuning import with_timeouts
 from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import TIMEOUT_S
 
@@ -36,10 +37,7 @@ LIMIT_S = 30.0
 """No request takes longer, whatever happens to drives."""
 RETRY_TIMEOUT_S = 1.0
 """How long a request waits for a majority; who is refused though all should be there tries again."""
-TUNED = SMALL | {
-    "objstore.metadata.replicas.host.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
-    "objstore.metadata.replicas.catalog.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
-}
+TUNED = SMALL | with_timeouts(commit_s=RETRY_TIMEOUT_S, retry_s=RETRY_TIMEOUT_S)
 END_S = 10.0
 SOMEBODY_ELSE = 4_321
 RESERVE_BYTES = 8 << 20

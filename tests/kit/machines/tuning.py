@@ -1,4 +1,4 @@
-"""Overrides of product constants, so that tests can use smaller sizes and shorter waits.
+"""Overrides of product constants and of the set of timeouts, so that tests can use smaller sizes and shorter waits.
 
 Run as a module, this is the entry point of worker processes: they get the overrides of their main process.
 """
@@ -12,14 +12,37 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-__all__ = ["TUNED", "tune"]
+from objstore import timeouts
+
+__all__ = ["BUSY_MACHINE", "TUNED", "tune", "with_timeouts"]
 
 TUNED: Final = "TUNED_CONSTANTS"
 """The environment variable that passes the overrides to worker processes."""
+_TIMEOUT: Final = "timeout:"
+_FACTOR_MAX: Final = 20
+_REQUEST_DEADLINES: Final = ("commit_s", "retry_s")
+"""They only end a request, so a longer one hides no failure from the product."""
+
+
+def with_timeouts(**seconds: float) -> dict[str, float]:
+    """Return the overrides for fields of `Timeouts`. Reject a value that would switch the detection of a failure off."""
+    for name, value in seconds.items():
+        longest_s = _FACTOR_MAX * getattr(timeouts.Timeouts(), name)
+        if value > longest_s and name not in _REQUEST_DEADLINES:
+            raise ValueError(f"{name} may be at most {longest_s:g} in a test")
+    return {_TIMEOUT + name: value for name, value in seconds.items()}
+
+
+BUSY_MACHINE: Final = with_timeouts(stall_s=timeouts.Timeouts().mirror_stall_s)
+"""For tests in which no drive hangs. Tests share a disk, so a drive gets as long as the product allows for the mirror."""
 
 
 def tune(constants: Mapping[str, Any], assign: Callable[[Any, str, Any], None] = setattr) -> None:
     """Set constants by dotted name in this process. An override of a definition also reaches the modules that import it."""
+    fields = {k.removeprefix(_TIMEOUT): v for k, v in constants.items() if k.startswith(_TIMEOUT)}
+    if fields:
+        assign(timeouts, "current", timeouts.current._replace(**fields))
+    constants = {path: value for path, value in constants.items() if not path.startswith(_TIMEOUT)}
     scopes = {path: pkgutil.resolve_name(path.rpartition(".")[0]) for path in constants}
     modules = [module for name, module in sys.modules.items() if name.startswith("objstore.")]
     for path, value in constants.items():

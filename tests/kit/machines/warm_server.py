@@ -8,7 +8,7 @@
 `tuned`, `user` and `preload` are those of `tests.kit.machines.fork_server.fork_program`. `QUICK` is a preset of `tuned` for tests
 that check behavior rather than scale:
 
-    WarmServer([directory], tuned=QUICK | {"objstore.drives.monitor.RETRY_TIMEOUT_S": 1.0})
+    WarmServer([directory], tuned=QUICK | with_timeouts(suspect_s=1.0))
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from objstore.testing.forks import ForkedProcess
 from objstore.testing.server import S3Server, ServerFailed
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.fork_server import fork_program
+from tests.kit.machines.tuning import with_timeouts
 from tests.kit.waiting import wait_until
 
 __all__ = [
     "FEW_FOLDERS",
     "NO_RETRY_TIMEOUT",
-    "NO_STALL_DETECTION",
     "QUICK",
     "SMALL",
     "WarmServer",
@@ -55,7 +55,7 @@ def few_partitions(count: int) -> dict[str, Any]:
 
 PARTITIONS = 8
 QUICK = few_partitions(PARTITIONS) | {
-    "objstore.drives.monitor.POLL_INTERVAL_S": 0.1,
+    **with_timeouts(drive_poll_s=0.1),
     "objstore.jobs.rebuild._IDLE_S": 0.2,
 }
 """A small catalogue, and drives that are looked at often. A store that was made so must be opened so."""
@@ -70,14 +70,7 @@ SMALL = QUICK | FEW_FOLDERS
 """The same with few folders, for tests that make many stores. Whoever looks into the files has to know it, too."""
 
 
-NO_STALL_DETECTION = {
-    "objstore.drives.monitor.STALLED_S": 600.0,
-    "objstore.metadata.replicas.host.STALLED_S": 600.0,
-    "objstore.metadata.replicas.read_thread.STALLED_S": 600.0,
-}
-"""For tests in which no drive hangs: on a loaded machine, a healthy drive can take longer than the product allows."""
-
-NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
+NO_RETRY_TIMEOUT = with_timeouts(commit_s=86_400.0, retry_s=86_400.0)
 """With this, a request that waits for a quorum instead of failing immediately never gets a response."""
 
 

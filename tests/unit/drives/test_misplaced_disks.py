@@ -21,8 +21,8 @@ from tests.unit.drives.test_monitor import open_node
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch):
-    monkeypatch.setattr(monitor, "POLL_INTERVAL_S", 0.05)
+def quick(set_timeouts):
+    set_timeouts(drive_poll_s=0.05)
 
 
 async def create(base):

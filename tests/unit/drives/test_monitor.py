@@ -244,7 +244,7 @@ def test_failing_filesystem_goes_offline_and_is_reinitialized_after_recovery(tmp
 
 @pytest.mark.system
 def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_remount(
-    tmp_path, monkeypatch
+    tmp_path, monkeypatch, set_timeouts
 ):
     """Two of three drives fail temporarily, and no client writes."""
     failed, sound = [], monitor.replace_file
@@ -255,7 +255,7 @@ def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_rem
         sound(path, data)
 
     monkeypatch.setattr(monitor, "replace_file", replace_file)
-    monkeypatch.setattr(monitor, "PROBE_EVERY_S", 0.0)
+    set_timeouts(drive_probe_s=0.0)
     monkeypatch.setattr(failed_mount, "BACKOFF_S", 0.0)
 
     async def scenario():
@@ -294,7 +294,7 @@ def test_drives_come_back_online_after_all_of_them_were_offline_at_the_same_time
     asyncio.run(scenario())
 
 
-def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch):
+def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch, set_timeouts):
     """Small objects could otherwise use up the reserve between two polls."""
     looks = []
 
@@ -310,11 +310,13 @@ def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch):
         )
 
     monkeypatch.setattr(monitor, "usage_of", usage)
-    monkeypatch.setattr(monitor, "POLL_INTERVAL_S", 1_000.0)
+    set_timeouts(drive_poll_s=10.0)
+    monkeypatch.setattr(monitor, "FAST_POLL_S", 0.005)
 
     async def scenario():
         async with open_node(tmp_path) as node:
-            await until(lambda: len(looks) > 2 * len(node.sites.listed))
+            # At the ordinary interval, this many polls would outlast the wait.
+            await until(lambda: len(looks) > 40 * len(node.sites.listed))
 
     asyncio.run(scenario())
 
@@ -399,7 +401,7 @@ def test_startup_rejected_for_a_newer_catalog_format_does_not_cause_the_drive_to
 
 @pytest.mark.system
 def test_directory_that_is_being_wiped_stays_offline_until_the_deletions_stop(
-    tmp_path, monkeypatch
+    tmp_path, monkeypatch, set_timeouts
 ):
     """New files would be deleted too, possibly only in part."""
     left, out_of_service = [], []
@@ -412,7 +414,7 @@ def test_directory_that_is_being_wiped_stays_offline_until_the_deletions_stop(
         return last_change(directory)
 
     monkeypatch.setattr(monitor, "_last_change", look)
-    monkeypatch.setattr(monitor, "POLL_INTERVAL_S", 0.05)
+    set_timeouts(drive_poll_s=0.05)
 
     async def scenario():
         nonlocal data_dir

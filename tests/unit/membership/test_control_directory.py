@@ -11,7 +11,6 @@ from contextlib import asynccontextmanager
 import apsw
 import pytest
 
-from objstore.cluster.control import mirror_files
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.drives.control_mirror import mirror_in
@@ -143,8 +142,8 @@ def test_nothing_is_written_to_a_mount_point_before_the_monitor_notices_it(tmp_p
     assert [[*directory.iterdir()] for directory in drives] == [[], []]
 
 
-def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, monkeypatch):
-    monkeypatch.setattr(mirror_files, "_FLUSH_S", 0.5)
+def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, set_timeouts):
+    set_timeouts(mirror_stall_s=0.5)
     drives, released = [drive(tmp_path, name) for name in "ab"], threading.Event()
 
     async def scenario():

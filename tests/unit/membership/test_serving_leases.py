@@ -11,15 +11,16 @@ import msgspec
 import pytest
 
 from objstore.cluster.control.view import Write
-from objstore.membership import serving_leases
 from objstore.membership.control_sync import BEHIND_S
-from objstore.membership.serving_leases import LEASE_S, LEASES
+from objstore.membership.serving_leases import LEASES
 from objstore.model.errors import Unavailable
 from objstore.rpc.router import Router
 from objstore.tasks import background
+from objstore.timeouts import Timeouts
 from tests.kit.fakes.mirror_cluster import mirror_cluster
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 
+LEASE_S = Timeouts().lease_s
 KEY = "buckets/photos"
 SLEW = 1 / 12
 """The highest rate at which chrony corrects a clock by default."""
@@ -193,7 +194,7 @@ async def until_renewed(node):
 
 @pytest.mark.parametrize("source", ["peers", "etcd"])
 @pytest.mark.parametrize("others", ["current", "0.2.0"])
-def test_a_slow_holder_stops_before_a_fast_writer_responds(tmp_path, monkeypatch, source, others):
+def test_a_slow_holder_stops_before_a_fast_writer_responds(tmp_path, set_timeouts, source, others):
     async def scenario(cluster, first, second, holder):
         holder.slew(1 - SLEW)
         for node in (first, second):
@@ -205,7 +206,7 @@ def test_a_slow_holder_stops_before_a_fast_writer_responds(tmp_path, monkeypatch
         await asyncio.sleep(10)
         await until_renewed(holder)
         if others == "0.2.0":  # The holder has its lease, so this affects only the others.
-            monkeypatch.setattr(serving_leases, "LEASE_S", 1.8)
+            set_timeouts(lease_s=1.8)
         await asyncio.sleep(0.01)
         holder.route.is_cut, holder.cut_from = True, {first, second}
         assert serves(holder)

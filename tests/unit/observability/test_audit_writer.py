@@ -52,10 +52,12 @@ def test_a_full_filesystem_leaves_whole_lines_and_loses_none(tmp_path, monkeypat
     assert events[0]["event"] == "audit_log_write_failed"
 
 
-def test_a_stalled_reader_blocks_nothing_and_every_loss_is_counted(tmp_path, monkeypatch):
+def test_a_stalled_reader_blocks_nothing_and_every_loss_is_counted(
+    tmp_path, monkeypatch, set_timeouts
+):
     monkeypatch.setattr(audit_writer, "BUFFER_BYTES", 2**21)
     monkeypatch.setattr(audit_writer, "CLOSE_S", 0.2)
-    monkeypatch.setattr(audit_writer, "STALLED_S", 0.0)
+    set_timeouts(audit_stall_s=0.0)
     fifo, counts = tmp_path / "fifo", AuditCounts()
     os.mkfifo(fifo)
     with pytest.raises(StartupError, match="cannot open the audit log"):

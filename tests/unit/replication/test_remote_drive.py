@@ -17,7 +17,6 @@ from objstore.model.errors import (
 )
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme
-from objstore.replication import block_reader
 from objstore.replication.remote_drive import RemoteDrive
 from tests.kit.fakes.peer_nodes import node
 from tests.kit.machines.drive_process import drive_process
@@ -25,10 +24,10 @@ from tests.kit.machines.signals import pause
 
 
 def test_a_node_that_hangs_or_dies_costs_no_byte(
-    tmp_path, monkeypatch, world, body, read_all, data_id, payload
+    tmp_path, set_timeouts, world, body, read_all, data_id, payload
 ):
     """Two of three copies are elsewhere: writes and reads go on, and what the node missed is recorded."""
-    monkeypatch.setattr(block_reader, "_READ_SLOW_S", 0.05)
+    set_timeouts(slow_read_s=0.05)
     far = DriveId("d1")
 
     async def story(process, address):

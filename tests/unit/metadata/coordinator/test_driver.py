@@ -28,9 +28,9 @@ class Electing(MemoryEtcd):
         return await super().put(*arguments, **options)
 
 
-def test_write_dropped_by_etcd_is_retried(tmp_path, monkeypatch):
+def test_write_dropped_by_etcd_is_retried(tmp_path, set_timeouts):
     """If a drive failure takes down etcd's leader, partitions must not stay leaderless until etcd times out."""
-    monkeypatch.setattr(driver_module, "WRITE_S", 0.1)
+    set_timeouts(election_s=0.1)
 
     async def scenario():
         async with following(tmp_path, Electing()) as control:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.metadata.nodes import quorum_read as leader_proof
 from objstore.metadata.nodes.quorum_read import Claim, QuorumReadCheck
 from objstore.model.errors import Unavailable
 from tests.kit.fakes.router_client import router_with
@@ -115,10 +114,10 @@ def test_quorum_check_stops_waiting_when_another_leader_is_assigned():
 
 
 def test_quorum_check_counts_a_confirmation_that_arrives_just_as_the_hedging_delay_expires(
-    monkeypatch,
+    set_timeouts,
 ):
     """Otherwise a confirmed leader would reject a read."""
-    monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
+    set_timeouts(hedge_s=0.0)
 
     async def scenario(turns):
         node = Node("b", (5, "a"))

@@ -6,10 +6,8 @@ import asyncio
 
 from objstore.consensus import Entry
 from objstore.consensus.messages import AppendRequest
-from objstore.metadata.nodes import copies
 from objstore.metadata.nodes.copies import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import NodeTransport
-from objstore.metadata.replicas import image_receiver
 from objstore.metadata.replicas.image_receiver import LocalReceiver
 from objstore.metadata.replicas.partition import encode_commands, read_entry
 from objstore.metadata.sqlite.partition_rows import Slice
@@ -101,12 +99,8 @@ def test_first_followers_are_on_as_few_other_nodes_as_possible():
     asyncio.run(scenario())
 
 
-def test_image_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored(
-    monkeypatch,
-):
+def test_image_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored():
     """The sender continues only when the slice is in the remote node's file."""
-    monkeypatch.setattr(copies.STAGE, "timeout_s", 300.0)
-    monkeypatch.setattr(image_receiver, "STAGE_S", 300.0)
 
     async def scenario():
         store = Store()

@@ -6,7 +6,6 @@ import asyncio
 
 import pytest
 
-from objstore.metadata.replicas import host as replica_host
 from objstore.metadata.replicas import local_coordinator
 from objstore.metadata.replicas.discard_check import (
     ReplicaProgress,
@@ -47,11 +46,10 @@ async def write(group, kit, count):
 
 
 def test_replica_may_not_be_discarded_until_another_replica_that_was_cut_off_has_caught_up(
-    tmp_path, monkeypatch
+    tmp_path, set_timeouts
 ) -> None:
     # The store that is cut off must not lead the bucket, so a slow start must not reassign the leaders.
-    monkeypatch.setattr(local_coordinator, "TAKEOVER_S", RETRY_TIMEOUT_S)
-    monkeypatch.setattr(local_coordinator, "TAKEOVER_S_MAX", RETRY_TIMEOUT_S)
+    set_timeouts(takeover_s=local_coordinator.TAKEOVER_S_MAX)
 
     async def scenario():
         async with open_group(tmp_path) as group:
@@ -74,10 +72,10 @@ def test_replica_may_not_be_discarded_until_another_replica_that_was_cut_off_has
 
 
 def test_replica_may_not_be_discarded_while_another_replicas_drive_is_or_recently_was_stalled(
-    tmp_path, monkeypatch
+    tmp_path, set_timeouts
 ) -> None:
     """No store is discarded while another one is still suspect."""
-    monkeypatch.setattr(replica_host, "SUSPECT_S", 1.0)
+    set_timeouts(suspect_s=1.0)
 
     async def scenario():
         async with open_group(tmp_path) as group:

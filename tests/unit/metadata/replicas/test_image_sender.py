@@ -93,14 +93,13 @@ async def open_bucket(directory):
 
 
 @pytest.fixture(autouse=True)
-def small_steps(monkeypatch):
+def small_steps(monkeypatch, set_timeouts):
     """Each round sends one batch of 20 rows, and the log is compacted at once. Slow tests must not change leaders."""
     monkeypatch.setattr(image_transfer, "ROUND_S", 0.0)
     monkeypatch.setattr(partition_rows, "ROWS_MAX", 20)
     monkeypatch.setattr(partition, "RETAINED_BYTES", 1)
     monkeypatch.setattr(partition, "COMPACT_EVERY", 1)
-    monkeypatch.setattr("objstore.metadata.replicas.host.STALLED_S", 600.0)
-    monkeypatch.setattr(local_coordinator, "TAKEOVER_S", local_coordinator.TAKEOVER_S_MAX)
+    set_timeouts(stall_s=20.0, takeover_s=local_coordinator.TAKEOVER_S_MAX)
 
 
 def write_during_transfer(monkeypatch, bucket, *, after_each=lambda _piece: None):
@@ -270,9 +269,9 @@ def test_image_with_long_queues_is_installed_in_steps_under_writes(tmp_path, mon
     [("objects", 600.0, "has started"), (None, 0.05, "has made no progress")],
 )
 def test_copy_that_repeats_or_stands_still_is_a_problem_until_it_succeeds(
-    tmp_path, monkeypatch, failing_table, stalled_s, text
+    tmp_path, monkeypatch, set_timeouts, failing_table, stalled_s, text
 ):
-    monkeypatch.setattr(copy_status, "STALLED_S", stalled_s)
+    set_timeouts(copy_stall_s=stalled_s)
     stage = LocalReceiver.stage
 
     def failing(self, partition, copy, piece):

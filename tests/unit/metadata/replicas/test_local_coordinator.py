@@ -6,12 +6,13 @@ import asyncio
 import time
 
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.replicas import local_coordinator
 from objstore.metadata.replicas.store import ReplicaStore
 from tests.kit.catalogues.replica_group import open_group
 
 
-def test_failover_finishes_on_drives_slower_than_its_initial_timeout(tmp_path, monkeypatch):
+def test_failover_finishes_on_drives_slower_than_its_initial_timeout(
+    tmp_path, monkeypatch, set_timeouts
+):
     """A failover needs several commits. Replacing its leader at a fixed interval would restart it forever."""
     work = ReplicaStore._work
 
@@ -20,7 +21,7 @@ def test_failover_finishes_on_drives_slower_than_its_initial_timeout(tmp_path, m
         work(store, now)
 
     monkeypatch.setattr(ReplicaStore, "_work", slow_work)
-    monkeypatch.setattr(local_coordinator, "TAKEOVER_S", 0.1)
+    set_timeouts(takeover_s=0.1)
 
     async def scenario():
         async with open_group(tmp_path) as group, asyncio.timeout(120):

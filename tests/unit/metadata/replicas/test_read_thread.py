@@ -69,9 +69,9 @@ def test_cancelled_lookup_does_not_affect_other_lookups(lane):
     assert asyncio.run(scenario()) == 1
 
 
-def test_hung_lookup_does_not_block_other_lookups(lane, told, monkeypatch):
+def test_hung_lookup_does_not_block_other_lookups(lane, told, monkeypatch, set_timeouts):
     """Its caller gets an error and a new thread takes over. The file is reported when it hangs and when it recovers."""
-    monkeypatch.setattr("objstore.metadata.replicas.read_thread.STALLED_S", 0.0)
+    set_timeouts(stall_s=0.0)
     monkeypatch.setattr("objstore.metadata.replicas.read_thread.WATCH_EVERY_S", 0.01)
     file = Hanging()
 

@@ -17,7 +17,6 @@ import pytest
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
-from objstore.metadata.replicas import host as replica_host
 from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
@@ -190,9 +189,9 @@ def test_leader_with_an_io_error_fails_over(tmp_path, drive):
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, monkeypatch):
+def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, set_timeouts):
     """Another replica leads after one second, and the old leader's late result changes nothing."""
-    monkeypatch.setattr(replica_host, "STALLED_S", 1.0)
+    set_timeouts(stall_s=1.0)
     release = threading.Event()
 
     async def scenario(group, client):
@@ -214,7 +213,7 @@ def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, monkeypatch):
 
 
 def test_stalled_leader_is_not_replaced_if_the_previous_leader_also_stalled_recently(
-    tmp_path, drive, monkeypatch
+    tmp_path, drive, set_timeouts
 ):
     """Any new leader would be just as slow, and constant failovers would block all writes."""
     release = threading.Event()
@@ -231,9 +230,10 @@ def test_stalled_leader_is_not_replaced_if_the_previous_leader_also_stalled_rece
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(client.put(b"during", b"y"))
             await until(lambda: leader.busy_since is not None)
-            monkeypatch.setattr(replica_host, "STALLED_S", 0.0)
+            set_timeouts(stall_s=0.0)
             await asyncio.sleep(3 * TICK_S)
             assert group.keeper.at(PARTITION) is leader
+            set_timeouts(stall_s=20.0)  # The limit also applies to the reads that follow.
             release.set()
         await client.check()
 
@@ -366,11 +366,11 @@ def test_full_drive_delays_the_notice_that_a_follower_has_restarted(tmp_path, dr
 
 @pytest.mark.parametrize("with_leader", [True, False])
 def test_majority_of_full_drives_fails_writes_quickly_and_recovers(
-    tmp_path, drive, with_leader, monkeypatch
+    tmp_path, drive, with_leader, set_timeouts
 ):
     """A write that may be in a log has an unknown outcome, so its data must be kept. Reads continue."""
     # The second drive reports later than the leader's. On a busy machine, that can exceed the product's allowance.
-    monkeypatch.setattr("objstore.metadata.replicas.local_coordinator.FULL_GRACE_S", 0.7)
+    set_timeouts(full_grace_s=0.7)
 
     async def scenario(group, client):
         await client.put(b"before", b"x")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.sqlite import results
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.results import OpResults
@@ -12,6 +11,7 @@ from objstore.metadata.state_machine.commands import Deleted, Done
 from objstore.metadata.state_machine.records import Refused
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
+from objstore.timeouts import Timeouts
 
 PARTITION = PartitionId(3)
 
@@ -78,8 +78,8 @@ def test_stored_result_of_a_slow_upload_is_not_expired_based_on_the_time_the_upl
 
 def test_command_results_are_retained_for_longer_than_the_retry_timeout():
     """The highest measured rate is 11,000 writes per second."""
-    assert results.RETENTION_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
-    assert results.RETAINED_COUNT_MAX >= 30_000 * RETRY_TIMEOUT_S
+    assert 1_000 * (Timeouts().retry_s + 5) <= results.RETENTION_MS
+    assert 30_000 * Timeouts().retry_s <= results.RETAINED_COUNT_MAX
 
 
 def test_number_of_stored_command_results_is_bounded(connection, monkeypatch):
