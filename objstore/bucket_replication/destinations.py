@@ -17,7 +17,8 @@ from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import Response, S3Client, S3Endpoint
+from objstore.outbound.s3 import S3Client, S3Endpoint
+from objstore.outbound.s3_response import Response
 from objstore.service.targets import TargetRegistry, serves
 
 __all__ = ["Destinations"]

@@ -23,7 +23,8 @@ from objstore.importer.retry import Retry, is_outage
 from objstore.model.lifecycle import MinimumSize
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import Query, Response, S3Client, content_md5
+from objstore.outbound.s3 import Query, S3Client, content_md5
+from objstore.outbound.s3_response import Response
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 from objstore.s3.dates import parse_http_date
 from objstore.s3.xml import Element, document, tag

@@ -93,7 +93,7 @@ from objstore.model.startup import StartupError
 from objstore.outbound import mqtt_packets
 from objstore.outbound.errors import OutboundError, ProxyError
 from objstore.outbound.proxy import proxy_for
-from objstore.outbound.s3 import Response
+from objstore.outbound.s3_response import Response
 from objstore.policy import minio
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.loose import loose_bucket_policy, tidy_policy
