@@ -11,7 +11,6 @@ import errno
 import hashlib
 import json
 import os
-import resource
 import signal
 import socket
 import subprocess
@@ -36,9 +35,6 @@ __all__ = ["ForkedProcess", "ServerProcess", "fork_from", "forked", "warm_up"]
 _RUN: Final = "PYTEST_XDIST_TESTRUNUID"
 """Has the same value in all workers of a run, and another one in every other run."""
 _OWN_RUN: Final = uuid.uuid4().hex
-_LIMITS: Final = sorted(
-    getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")
-)
 _ATTEMPTS: Final = 20
 _PAUSE_S: Final = 0.05
 """The wait for another worker that is starting the fork server."""
@@ -166,8 +162,11 @@ def warm_up() -> None:
 
 def _name(launch: list[str]) -> str:
     """Return the socket name of this run's fork server. Each set of resource limits has its own."""
+    import resource  # noqa: PLC0415 - Windows lacks it, and must be able to import the kit
+
+    limits = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
     run = os.environ.get(_RUN) or f"{_OWN_RUN}-{os.getpid()}"
-    facts = (run, *launch, *map(str, map(resource.getrlimit, _LIMITS)))
+    facts = (run, *launch, *map(str, map(resource.getrlimit, limits)))
     return "\0objstore-" + hashlib.sha256("\0".join(facts).encode()).hexdigest()[:32]
 
 

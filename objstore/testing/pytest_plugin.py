@@ -14,6 +14,7 @@ The `s3_` fixtures use `s3_server`, so a suite can override that fixture with it
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
@@ -71,7 +72,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if "objstore_server" not in getattr(item, "fixturenames", ()) or _warmed in item.config.stash:
         return
     item.config.stash[_warmed] = True
-    if not item.config.option.collectonly:
+    if sys.platform == "linux" and not item.config.option.collectonly:
         from objstore.testing.forks import warm_up  # noqa: PLC0415 - see below
 
         warm_up()

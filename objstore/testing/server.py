@@ -18,6 +18,7 @@ import shutil
 import signal
 import ssl
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Mapping, Sequence
@@ -97,7 +98,7 @@ class S3Server(Arrangements):
         self._port = port or free_port()
         self._has_own_port = not port
         self._seed = None if seed is None else Path(seed)
-        self._is_sown = False
+        self._is_seeded = False
         self._beginning: int | None = None
         self._modes = ("synced" if syncs else "unsynced") + (",lenient" if lenient else "")
         self._process: ServerProcess | None = None
@@ -178,6 +179,8 @@ class S3Server(Arrangements):
 
     def start(self) -> Self:
         """Start the server unless it is running, and wait until it is ready. Raises `ServerFailed`."""
+        if sys.platform == "win32":
+            raise ServerFailed("the S3 server does not run on Windows: run this test in WSL 2")
         if not self.has_ended:
             return self
         if not self._scratch.exists():
@@ -204,7 +207,7 @@ class S3Server(Arrangements):
             self._wait_ready(link, self._process)
             if self._advanced:
                 self.advance_time()
-            self._sow()
+            self._upload_seed()
         except BaseException:
             self.kill()
             raise
@@ -226,10 +229,10 @@ class S3Server(Arrangements):
             start_new_session=True,
         )
 
-    def _sow(self) -> None:
-        if self._seed is not None and not self._is_sown:
+    def _upload_seed(self) -> None:
+        if self._seed is not None and not self._is_seeded:
             sow(self, self._seed)
-            self._is_sown = True
+            self._is_seeded = True
 
     def reset(self) -> None:
         """See `Arrangements`."""
@@ -243,8 +246,8 @@ class S3Server(Arrangements):
                     client.ask(RawCall("PUT", f"/{name}"))
         elif self._beginning is None:
             super().reset()
-            self._is_sown = False
-            self._sow()
+            self._is_seeded = False
+            self._upload_seed()
             self._beginning = self.ask("snapshot")  # It is restored faster than it is uploaded.
         else:
             self.restore(self._beginning)

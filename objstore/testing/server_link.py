@@ -72,4 +72,5 @@ def _let_go_in_child() -> None:
             connection.close()
 
 
-os.register_at_fork(after_in_child=_let_go_in_child)
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=_let_go_in_child)

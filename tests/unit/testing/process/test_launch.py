@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import subprocess
 import sys
 from pathlib import Path
 
-DEADLINE_S = 300
+from tests.kit.waiting import wait_until
+
 LATE = (
     "http.client",
     "importlib.metadata",
@@ -46,6 +46,15 @@ with server:  # starts a second time
 """
 
 
+def is_running(pid):
+    """Return whether a process exists and is no zombie. In a container, orphans may never be reaped."""
+    try:
+        os.kill(pid, 0)
+        return sys.platform != "linux" or ") Z " not in Path(f"/proc/{pid}/stat").read_text()
+    except (ProcessLookupError, FileNotFoundError):
+        return False
+
+
 def test_server_serves_its_owner_and_ends_with_him(tmp_path, closed_address):
     """A killed pytest must leave neither a process nor a file, and a forked child must not take the server from its parent,
     nor leave a bucket on it.
@@ -68,13 +77,10 @@ def test_server_serves_its_owner_and_ends_with_him(tmp_path, closed_address):
     ) as owner:
         first_pid, pid, status, scratch = json.loads(owner.stdout.readline())
         assert (first_pid, status) == (pid, 200)
-        process = os.pidfd_open(pid)
-        try:
-            owner.stdin.write(b"\n")
-            owner.stdin.close()
-            assert select.select([process], [], [], DEADLINE_S)[0], "the server outlives its owner"
-        finally:
-            os.close(process)
+        assert is_running(pid)
+        owner.stdin.write(b"\n")
+        owner.stdin.close()
+        wait_until(lambda: not is_running(pid), "the server outlives its owner")
     assert not Path(scratch).exists()
 
 
