@@ -84,6 +84,9 @@ _POSTPONED_S: Final = 1.0
 _log = structlog.get_logger("objstore.etcd")
 
 _LOST: Final = "most etcd members have lost their data: run `objstore-node cluster recover`"
+_VOTER_OFFLINE: Final = (
+    "etcd before 3.5.30 adds no member while another is offline: start or remove the offline nodes"
+)
 _FIREWALL_THERE: Final = "this node cannot connect to etcd on the other nodes: open the two TCP ports above their peer ports"
 
 Reports = Mapping[NodeAddress, MemberReport]
@@ -209,7 +212,10 @@ class LocalMember:
     async def _explain(self, error: ObjstoreError) -> None:
         if is_postponed(error):
             self._retry_s = _POSTPONED_S
-            self._warn("etcd_join_postponed", str(error), is_routine=True)
+            if "unhealthy" in str(error) and {*self._nodes} - {self._own, *await self._reports()}:
+                self._warn("etcd_cannot_join", str(error), next_step=_VOTER_OFFLINE)
+            else:
+                self._warn("etcd_join_postponed", str(error), is_routine=True)
         elif is_lost(self._nodes, await self._reports()):
             self._warn("etcd_cannot_join", str(error), next_step=_LOST)
         else:

@@ -11,6 +11,7 @@ after it starts.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -47,6 +48,8 @@ _UPDATE: Final = "/v3/cluster/member/update"
 _REMOVE: Final = "/v3/cluster/member/remove"
 _STATUS: Final = "/v3/maintenance/status"
 _TRANSFER: Final = "/v3/maintenance/transfer-leadership"
+_TRANSFER_S: Final = 3.0
+"""etcd abandons a transfer to a dead member after one election timeout, but never responds."""
 _PROMOTE: Final = "/v3/cluster/member/promote"
 _NO_KEY: Final = {"key": b"objstore/"}
 _BUSY: Final = "another node is joining etcd"
@@ -112,9 +115,10 @@ async def _transfer_leadership(
 ) -> None:
     """If the member `own` is the etcd leader, transfer leadership to another member."""
     for other in members:
-        with suppress(Unavailable):  # The other member may be unreachable.
+        with suppress(Unavailable, TimeoutError):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
-                await client.write(_TRANSFER, {"targetID": str(other.id)}, DeleteReply)
+                async with asyncio.timeout(_TRANSFER_S):
+                    await client.write(_TRANSFER, {"targetID": str(other.id)}, DeleteReply)
 
 
 async def _set_url(client: EtcdClient, member: MemberInfo, url: str) -> None:

@@ -1,0 +1,72 @@
+"""Leadership transfers and joins while one etcd member is dead."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+from structlog.testing import capture_logs
+
+from objstore.cluster.etcd import maintenance
+from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.etcd.membership import entry_of, list_members, step_down
+from objstore.cluster.etcd.messages import StatusReply
+from objstore.cluster.etcd.program import find_program
+from tests.kit.machines.etcd_nodes import EtcdNodes
+from tests.kit.waiting import until
+
+
+async def leader_id(client):
+    return (await client.read("/v3/maintenance/status", {}, StatusReply)).leader
+
+
+def test_leader_steps_down_although_its_first_choice_is_dead(etcd_program, tmp_path):
+    async def scenario():
+        async with EtcdNodes(await find_program(str(etcd_program.parent)), tmp_path, 3) as cluster:
+            for member in [cluster.start(node) for node in cluster.nodes]:
+                await member.serving.wait()
+            with closing(EtcdClient(cluster.settings)) as client:
+                members, leader = await list_members(client), await leader_id(client)
+            nodes = {entry_of(members, node).id: node for node in cluster.nodes}
+            dead, alive = (each.id for each in members if each.id != leader)
+            await cluster.kill(nodes[dead])
+            settings = replace(
+                cluster.settings, endpoints=[nodes[leader].client_url], call_s=maintenance.CALL_S
+            )
+            with closing(EtcdClient(settings)) as client:
+                await asyncio.wait_for(step_down(client), 60)
+                assert await leader_id(client) == alive
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.extended
+def test_replaced_node_warns_that_a_dead_member_blocks_its_join(
+    etcd_versions, tmp_path, monkeypatch
+):
+    # The kit's options switch off the check that refuses the join.
+    monkeypatch.setattr("tests.kit.machines.etcd_nodes._BRISK", ())
+
+    async def scenario():
+        program = await find_program(str(etcd_versions[4].parent))
+        async with EtcdNodes(program, tmp_path, 5) as cluster:
+            for member in [cluster.start(node) for node in cluster.nodes]:
+                await member.serving.wait()
+            dead, replaced = cluster.nodes[-2:]
+            await cluster.kill(dead)
+            await cluster.kill(replaced)
+            cluster.wipe(replaced)
+            with capture_logs() as logged:
+                member = cluster.start(replaced)
+                found = await until(
+                    lambda: [e for e in logged if "offline nodes" in e.get("next_step", "")],
+                    lambda: str(logged),
+                    60,
+                )
+            assert (found[0]["event"], found[0]["log_level"]) == ("etcd_cannot_join", "warning")
+            cluster.start(dead)
+            await asyncio.wait_for(member.serving.wait(), 120)
+
+    asyncio.run(scenario())
