@@ -48,6 +48,8 @@ _AUTHORITY_INFO: Final = b"objstore cluster authority 1"
 _ID_INFO: Final = b"objstore cluster id 1"
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore cluster")])
 _NODE: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore node")])
+_OP_ENABLE_KTLS: Final = 1 << 3
+"""`openssl.cnf` may enable kernel TLS, which breaks `sealed_payload`. Python 3.11 has no name for the option."""
 _FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
 """The start of each certificate's validity. It is 1970 because a machine without a hardware clock boots with that date."""
 _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
@@ -153,6 +155,7 @@ def _name_of(host: str) -> x509.GeneralName:
 def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.options &= ~_OP_ENABLE_KTLS
     context.check_hostname = False  # the secret alone authenticates a node, at any address
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=trusted)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import subprocess
+import sys
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -85,3 +88,19 @@ def test_ca_public_key_derived_from_a_cluster_secret_is_stable_across_releases()
     public = key.public_bytes(Encoding.Raw, PublicFormat.Raw).hex()
     assert public == "5bbb3e5db4ed8b93cd1a58a75dabeb7fa2e6892cc8927cdd5c3ba6b819ed52c6"
     assert secret_id(SECRET).hex() == "2cc2c180fee20936"
+
+
+def test_system_configuration_cannot_enable_kernel_tls_between_nodes(tmp_path) -> None:
+    (tmp_path / "openssl.cnf").write_text(
+        "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n[c]\nOptions = KTLS\n"
+    )
+    code = """
+import ssl
+from objstore.cluster.peers import credentials, secret
+ours = credentials.credentials_of(secret.new_secret(bytes(32)))
+for context in (ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ours.client_context, ours.server_context):
+    print(bool(context.options & 8))
+"""
+    variables = os.environ | {"OPENSSL_CONF": str(tmp_path / "openssl.cnf")}
+    output = subprocess.check_output([sys.executable, "-c", code], env=variables, text=True)
+    assert output.split() == [str(ssl.OPENSSL_VERSION_INFO >= (3,)), "False", "False"]
