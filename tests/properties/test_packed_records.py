@@ -225,3 +225,14 @@ def test_damage_to_any_byte_of_a_packed_record_is_found_and_spares_other_rows(pa
         packed.connection.execute("DELETE FROM objects WHERE key=x'34'")
         assert [one.owner for one in packed.damaged_rows()] == [None]  # only the usage counter
         packed.connection.execute("ROLLBACK")
+
+
+def test_pieces_are_joined_in_order_however_sqlite_scans_them(packed, plain):
+    kit = CommandKit(BUCKET)
+    commands = kit.make(OpenShard), put(kit, b"key", text(Random(1), 2_000))
+    for file in (packed, plain):
+        file.apply(*commands)
+    assert packed.get("SELECT count(*) FROM log") > 1
+    packed.connection.pragma("reverse_unordered_selects", True)
+    query = f"SELECT {unpacked('objects')} FROM objects"
+    assert packed.get(query) == plain.get(query)

@@ -64,8 +64,7 @@ def unpacked(table: str, alias: str = "") -> str:
         return f"{row}record"
     length = f"CAST(substr({row}record,19,3) AS INTEGER)"
     key = f"||{row}key" if table in _KEYED_TABLES else ""
-    # SQLite reads the pieces in the order of their primary key, so they need no sort.
-    pieces = f"SELECT group_concat(payload,'') {_PIECES.format(row)}"
+    pieces = f"SELECT group_concat(payload,'' ORDER BY [index]) {_PIECES.format(row)}"
     return (
         f"CASE WHEN {_IS_PACKED.format(row)} THEN CAST(substr({row}record,22,{length}){key}"
         f"||substr({row}record,22+{length})"

@@ -133,4 +133,5 @@ def test_multi_partition_listing_queries_need_no_sql_sort_step(path, name, shard
     query = "EXPLAIN QUERY PLAN " + getattr(statements, name)(shards)
     steps = [row[3] for row in connection.execute(query, (b"", 1, b"z", 1, *range(shards)))]
     connection.close()
+    steps = [step for step in steps if "group_concat" not in step]  # the pieces of one record
     assert [step for step in steps if "TEMP B-TREE" in step or step.startswith("SCAN")] == []
