@@ -11,6 +11,7 @@ import subprocess
 import tomllib
 
 import pytest
+import yaml
 
 from objstore import __version__
 from objstore.cluster.peers.secret import new_secret
@@ -72,6 +73,12 @@ def kubelet(api, tmp_path):
     pods = 24 if WITH_PROCEDURES else 5
     with ServiceNetwork(tmp_path, pods) as network, Containers() as containers:
         yield Kubelet(api, network, containers, tmp_path)
+
+
+def test_storage_pods_request_all_the_memory_that_they_may_use() -> None:
+    """Eviction under memory pressure ignores disruption budgets."""
+    resources = yaml.safe_load((CHART / "values.yaml").read_text())["storage"]["resources"]
+    assert resources["requests"]["memory"] == resources["limits"]["memory"]
 
 
 def test_the_chart_has_the_version_of_the_package() -> None:

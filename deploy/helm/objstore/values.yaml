@@ -65,8 +65,9 @@ storage:
   # false allows several pods on one Kubernetes node, where they fail together.
   onePerHost: true
   # The limits decide the number of server processes: one for each CPU, and at most one for each 512Mi of memory.
+  # Request all of the memory: the server sizes its buffers by the limit, and a pod above its request is evicted first.
   resources:
-    requests: {cpu: 500m, memory: 1Gi}
+    requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []
