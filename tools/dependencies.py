@@ -27,6 +27,8 @@ SERVICE_URL = "https://api.osv.dev"
 KNOWN_VULNERABLE = ("PyPI", "jinja2", "2.4.1")
 """A database that has no advisory for this release is empty, and would report every package as clean."""
 TIMEOUT_S = 60
+WAIVERS: dict[str, str] = {}
+"""The IDs of advisories that do not fail the audit, each with the reason why it does not affect objstore."""
 
 
 def pins(root: Path) -> dict[str, str]:
@@ -76,14 +78,18 @@ def advisories(url: str, ecosystem: str, name: str, version: str) -> list[str]:
     return [advisory["id"] for advisory in result.get("vulns", ())]
 
 
-def audit(url: str) -> bool:
-    """Print the known vulnerabilities, and return whether there are any."""
+def audit(url: str, waivers: dict[str, str]) -> bool:
+    """Print the known vulnerabilities, and return whether any has no waiver."""
     if not advisories(url, *KNOWN_VULNERABLE):
         raise SetupError("the database has no advisory for a release that is known to have some")
-    vendored = advisories(url, "npm", vendor.NAME, vendor.VERSION)
+    for advisory, reason in waivers.items():
+        print(f"audit: WAIVED {advisory}: {reason}")
+    vendored = sorted(advisories(url, "npm", vendor.NAME, vendor.VERSION) - waivers.keys())
     for advisory in vendored:
         print(f"{vendor.NAME} {vendor.VERSION}: {advisory}")
-    done = uv_on_pins(ROOT, "0", "audit", "--service-url", url)
+    ignored = [f"--ignore={advisory}" for advisory in waivers]
+    # Without the slash, uv drops the last segment of the URL's path.
+    done = uv_on_pins(ROOT, "0", "audit", "--service-url", f"{url}/", *ignored)
     if done.returncode not in {0, 1}:
         raise SetupError(f"`uv audit` failed:\n{done.stderr.strip()}")
     print(done.stdout, end="", flush=True)
@@ -95,7 +101,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--service-url", default=SERVICE_URL, help="default: %(default)s")
     url = parser.parse_args(arguments).service_url.rstrip("/")
     try:
-        is_vulnerable = audit(url)
+        is_vulnerable = audit(url, WAIVERS)
     except (SetupError, OSError, HTTPException) as error:
         print(f"audit: NOT CHECKED against {url}: {error}", file=sys.stderr)
         return 2
@@ -103,7 +109,8 @@ def main(arguments: list[str]) -> int:
         print(f"audit: NOT CHECKED: {url} is not an OSV service: {error!r}", file=sys.stderr)
         return 2
     outcome = "FOUND known vulnerabilities" if is_vulnerable else "no known vulnerabilities"
-    print(f"audit: {outcome} in {len(pins(ROOT))} Python packages and {vendor.NAME}")
+    waived = f", apart from {len(WAIVERS)} waived" if WAIVERS else ""
+    print(f"audit: {outcome} in {len(pins(ROOT))} Python packages and {vendor.NAME}{waived}")
     return int(is_vulnerable)
 
 

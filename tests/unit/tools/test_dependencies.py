@@ -27,7 +27,7 @@ class Osv(BaseHTTPRequestHandler):
         self.respond(json.dumps(ADVISORY))
 
     def respond(self, text):
-        self.send_response(200)
+        self.send_response(200 if self.path.startswith("/osv/v1/") else 404)
         self.end_headers()
         self.wfile.write(text.encode())
 
@@ -41,6 +41,7 @@ def dependencies(monkeypatch):
 
     for name in ("no_proxy", "NO_PROXY"):
         monkeypatch.setenv(name, "127.0.0.1")
+    monkeypatch.setattr(dependencies, "WAIVERS", {})
     return dependencies
 
 
@@ -50,6 +51,7 @@ def dependencies(monkeypatch):
         ({"jinja2"}, "", 0, "audit: no known vulnerabilities"),
         ({"jinja2", "aiohttp"}, "", 1, "TEST-1"),
         ({"jinja2", "preact"}, "", 1, "TEST-1"),
+        ({"jinja2", "aiohttp", "preact"}, "", 0, "WAIVED TEST-1: unused code"),
         (set(), "", 2, "has no advisory"),
         ({"jinja2"}, "jinja2", 2, "not an OSV service"),
         ({"jinja2"}, "aiohttp", 2, "`uv audit` failed"),
@@ -58,12 +60,14 @@ def dependencies(monkeypatch):
 def test_audit_is_clean_only_if_a_real_database_says_so(
     dependencies, capsys, vulnerable, broken, code, message
 ):
+    dependencies.WAIVERS["TEST-1" if "WAIVED" in message else "TEST-2"] = "unused code"
     with HTTPServer(("127.0.0.1", 0), Osv) as server:
         server.vulnerable, server.broken, server.queried = vulnerable, broken, {}
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             assert (
-                dependencies.main([f"--service-url=http://127.0.0.1:{server.server_port}"]) == code
+                dependencies.main([f"--service-url=http://127.0.0.1:{server.server_port}/osv"])
+                == code
             )
         finally:
             server.shutdown()
