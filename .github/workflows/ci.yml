@@ -21,23 +21,24 @@ jobs:
     container:
       # The tests use Debian's packages, and need root for loop devices, network namespaces and containers.
       image: buildpack-deps:bookworm
-      options: --privileged --init --volume /dev:/dev --volume /cache --volume /tmp
+      # In a private cgroup v2 namespace, Podman could not enable controllers for its containers.
+      options: --privileged --cgroupns=host --init --volume /dev:/dev --volume /cache --volume /tmp
     env:
       XDG_CACHE_HOME: /cache
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests run earlier releases
           persist-credentials: false
       - run: make ci-machine
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -51,7 +52,7 @@ jobs:
       image: buildpack-deps:bookworm
       options: --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: make ci-machine
@@ -62,10 +63,10 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
       - run: make test-kit
@@ -79,7 +80,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: make image-smoke ENGINE=docker

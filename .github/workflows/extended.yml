@@ -17,28 +17,29 @@ jobs:
     container:
       # The tests use Debian's packages, and need root for loop devices, network namespaces and containers.
       image: buildpack-deps:bookworm
-      options: --privileged --init --volume /dev:/dev --volume /cache --volume /tmp
+      # In a private cgroup v2 namespace, Podman could not enable controllers for its containers.
+      options: --privileged --cgroupns=host --init --volume /dev:/dev --volume /cache --volume /tmp
     env:
       XDG_CACHE_HOME: /cache
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests run earlier releases
           persist-credentials: false
       - run: make ci-machine
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: make check-extended
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         if: always()
         with:
           name: test-times
@@ -48,7 +49,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: make audit
