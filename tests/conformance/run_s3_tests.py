@@ -1,9 +1,10 @@
-"""Runs the public S3 suite (ceph/s3-tests) from a clone of it, compares with our list, and writes docs/conformance.md.
+"""Runs the public S3 suite (ceph/s3-tests) from a clone of it, and compares with our list. Only `--update` writes files.
 
     make conformance S3_TESTS=/path/to/s3-tests            compare; a test that passed once and fails now is an error
-    make conformance S3_TESTS=... ARGS=--update            take today's results as the list
-    make conformance S3_TESTS=... ARGS="-k multipart"      some tests only; nothing is written
-    make conformance S3_TESTS=... ARGS=--cluster           the same through one node of three; nothing is written
+    make conformance S3_TESTS=... ARGS=--update            record the results, and generate docs/conformance.md
+    make conformance S3_TESTS=... ARGS="-k multipart"      some tests only
+    make conformance S3_TESTS=... ARGS="--slice 3/16"      every 16th test function of the list, from the third
+    make conformance S3_TESTS=... ARGS=--cluster           the same through one node of three
 
 Nothing of the suite is kept here but the names of its tests with our result and, for each one that does not pass, the reason.
 """
@@ -19,7 +20,7 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -165,11 +166,16 @@ def with_users(config: configparser.ConfigParser, server: Served) -> configparse
 
 
 def run_suite(
-    suite: Path, extra: list[str], serving: Callable[[], AbstractContextManager[Served]]
+    suite: Path,
+    tests: Sequence[str],
+    extra: list[str],
+    serving: Callable[[], AbstractContextManager[Served]],
 ) -> dict[str, bool]:
     """Run the tests, each group against a fresh server; return name -> passed."""
     found: dict[str, bool] = {}
     for files in (OBJECT_FILES, USER_FILES):
+        if not (chosen := [test for test in tests if test.startswith(files)]):
+            continue
         scratch = Path(tempfile.mkdtemp(prefix="objstore-conformance-"))
         report = scratch / "report.xml"
         with serving() as server:
@@ -180,7 +186,7 @@ def run_suite(
             with conf.open("w") as file:
                 config.write(file)
             command = [
-                str(PYTHON), "-m", "pytest", *files, "-q", "--timeout", "120", "-p", "no:cacheprovider",
+                str(PYTHON), "-m", "pytest", *chosen, "-q", "--timeout", "120", "-p", "no:cacheprovider",
                 "--tb=line", f"--junitxml={report}", *extra,
             ]  # fmt: skip
             variables = os.environ | {"S3TEST_CONF": str(conf)}
@@ -213,7 +219,20 @@ def explain(name: str, markers: set[str], reasons: list[Reason]) -> tuple[str, s
     return "unknown", "not explained"
 
 
-def main() -> int:
+def function_of(name: str) -> str:
+    """Return pytest's ID of the function of a listed test."""
+    return "s3tests/functional/" + name.partition("[")[0].replace("::", ".py::")
+
+
+def slice_of(names: Iterable[str], text: str) -> list[str]:
+    """Return the test functions of the slice `N/COUNT`."""
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise ValueError(text)
+    return sorted(set(map(function_of, names)))[number - 1 :: count]
+
+
+def main(arguments: list[str]) -> int:
     """Run, compare, write."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -221,15 +240,21 @@ def main() -> int:
     parser.add_argument("suite", type=Path, help="clone of ceph/s3-tests")
     parser.add_argument("--update", action="store_true", help="take today's results as the list")
     parser.add_argument("--cluster", action="store_true", help="talk to one node of three")
-    args, extra = parser.parse_known_args()
+    before = read_list(S3_TESTS_RESULTS)
+    parser.add_argument("--slice", type=lambda text: slice_of(before, text), metavar="N/COUNT")
+    args, extra = parser.parse_known_args(arguments)
+    if args.update and (extra or args.cluster or args.slice):
+        parser.error("--update needs all tests, on one server")
     if not (args.suite / FILES[1]).exists():
         print(f"{args.suite} is no clone of ceph/s3-tests", file=sys.stderr)
         return 2
-    found = run_suite(args.suite.resolve(), extra, one_of_three if args.cluster else one_server)
-    before = read_list(S3_TESTS_RESULTS)
-    lost = sorted(
-        name for name, passed in found.items() if not passed and before.get(name) == "passed"
-    )
+    serving = one_of_three if args.cluster else one_server
+    found = run_suite(args.suite.resolve(), args.slice or FILES, extra, serving)
+    expected = [name for name in before if not args.slice or function_of(name) in args.slice]
+    # A test that was skipped or did not run is lost too.
+    lost = [
+        n for n in (found if extra else expected) if before.get(n) == PASSED and not found.get(n)
+    ]
     gained = sorted(
         name for name, passed in found.items() if passed and before.get(name) != "passed"
     )
@@ -238,9 +263,7 @@ def main() -> int:
         print(f"LOST   {name}")
     for name in gained:
         print(f"GAINED {name}")
-    if extra or args.cluster:
-        return 1 if lost else 0
-    if args.update or not lost:
+    if args.update:
         markers, reasons = markers_of(args.suite), load_reasons(REASONS)
         rows = {
             name: ("passed", "") if passed else explain(name, markers.get(name, set()), reasons)
@@ -260,4 +283,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

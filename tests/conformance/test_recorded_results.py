@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.conformance import run_iceberg_kit
+from tests.conformance import run_iceberg_kit, run_s3_tests
 from tests.conformance.page import PAGE, render
 from tests.conformance.results import FAILED, HERE, PASSED, SKIPPED, Reason, read_list
 from tests.conformance.sdks.record import Record
@@ -60,3 +60,28 @@ def test_nothing_is_installed_or_run_without_a_namespace(tmp_path) -> None:
     assert ended.returncode == 2
     assert "cannot create a network namespace" in ended.stderr
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("found", "options", "code"),
+    [
+        ({"f::old": True, "f::new": True}, [], 0),
+        ({"f::old": True, "f::new": True}, ["--update"], 0),
+        ({"f::old": False}, [], 1),
+        ({"f::new": True}, [], 1),
+        ({"f::new": False}, ["--slice=1/2"], 0),
+        ({}, ["--slice=2/2"], 1),
+    ],
+)
+def test_s3_tests_are_recorded_only_on_request_and_a_skip_is_a_loss(
+    tmp_path, monkeypatch, found, options, code
+) -> None:
+    for file in run_s3_tests.FILES:
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).touch()
+    (listed := tmp_path / "list").write_text("f::new\taws: differs\nf::old\tpassed\n")
+    monkeypatch.setattr(run_s3_tests, "S3_TESTS_RESULTS", listed)
+    monkeypatch.setattr(run_s3_tests, "run_suite", lambda *_: found)
+    monkeypatch.setattr(run_s3_tests, "write_page", lambda: None)
+    assert run_s3_tests.main([str(tmp_path), *options]) == code
+    assert (read_list(listed)["f::new"] == PASSED) == ("--update" in options)
