@@ -49,6 +49,7 @@ EARLIER_MINIOS = {
     release: CLIENTS_CACHE / f"minio-{release}/bin/minio"
     for release in ("2023.08", "2024.02", "2024.12")
 }
+ARM64_BIN = ROOT / ".tools/arm64/bin"
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
@@ -328,6 +329,11 @@ NEEDS = {
         programs("kc.sh", "java"),
         "unpack Keycloak 26, and add its bin directory to PATH",
     ),
+    "arm64": Need(
+        "clusters of mixed architectures",
+        lambda: "" if ARM64_BIN.with_name("stamp").exists() else "the emulator is not installed",
+        "run `make arm64` (needs Debian 12)",
+    ),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(
         "the Helm chart on a Kubernetes API server",
@@ -351,6 +357,7 @@ OPTIONAL_IN_CI = {
     "iceberg-java": "only an extended test uses it",
     "trino": "only an extended test uses it",
     "keycloak": "only an extended test uses it",
+    "arm64": "only an extended test uses it",
     "samba": "only an extended test uses it",
     "earlier-minios": "only extended tests use them",
     "litestream": "takes many minutes to compile",

@@ -96,7 +96,7 @@ def unpack_package(folder: Path, release: str = "") -> None:
         try:
             _download(work, release)
         except FAILURES:  # This machine's package lists may be missing or old.
-            _download(work, release, *_update_own_lists(work))
+            _download(work, release, *update_own_lists(work))
         _run(["dpkg-deb", "--extract", str(next(work.glob("*.deb"))), "files"], work)
         folder.mkdir(parents=True, exist_ok=True)
         shutil.move(work / "files/usr/bin/etcd", folder / "etcd")
@@ -109,11 +109,11 @@ def _download(work: Path, release: str, *options: str) -> None:
         signed = (line.replace("deb ", f"deb [signed-by={DEBIAN_KEYRING}] ", 1) for line in lines)
         (listed := work / "sources.list").write_text("\n".join(signed) + "\n", encoding="utf-8")
         only = f"-oDir::Etc::SourceList={listed}", "-oDir::Etc::SourceParts=-"
-        options = _update_own_lists(work, *only)
+        options = update_own_lists(work, *only)
     _run(["apt-get", *options, "--quiet", "download", PACKAGE], work)
 
 
-def _update_own_lists(work: Path, *options: str) -> tuple[str, ...]:
+def update_own_lists(work: Path, *options: str) -> tuple[str, ...]:
     """Fetch package lists into `work`, which needs no rights. Return the options with which apt uses them."""
     for directory in ("state/lists/partial", "cache/archives/partial"):
         (work / directory).mkdir(parents=True, exist_ok=True)
