@@ -30,10 +30,10 @@ unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHO
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
 .PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
-.PHONY: test-kit check-extended ci-machine actionlint image-smoke release audit
+.PHONY: test-all test-all-status arm64 test-arm64 test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
 
 # DATA may contain spaces, or a `~` that the shell did not expand.
 run: export DATA := $(if $(filter ~/%,$(DATA)),$(patsubst ~/%,$(HOME)/%,$(DATA)),$(DATA))
@@ -67,6 +67,19 @@ test-system: announce-test-system setup clients etcd etcd-versions ## Run the lo
 
 test-extended: setup clients etcd etcd-versions ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
 	$(PYTEST) -m extended
+
+test-all: setup clients etcd etcd-versions .venv-s3tests/.objstore-stamp ## Run or resume all tiers and public suites, for a release (SUITES=DIR, ARGS="--minutes 60")
+	@$(BIN)/python -m tools.full_run $(if $(SUITES),--suites "$(SUITES)") $(ARGS)
+
+test-all-status: setup ## Show how far `make test-all` is for the last commit
+	@$(BIN)/python -m tools.full_run --status $(ARGS)
+
+arm64: setup
+	@$(BIN)/python tools/arm64.py
+
+test-arm64: arm64 etcd ## Run the test kit's tests and a cluster of mixed architectures under QEMU (needs Debian 12)
+	$(IN_MEMORY) .tools/arm64/bin/python -m pytest -m "not system" tests/unit/testing
+	$(BIN)/python -m pytest tests/e2e/test_mixed_architectures.py
 
 # For macOS, so without the fork server, which only Linux has.
 test-kit: setup ## Run only the fast tests of the test kit, objstore.testing
@@ -149,6 +162,7 @@ client-programs: ## Install the non-Python S3 clients for the system tests (as r
 
 clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients*.lock)) ## Install all test clients, including large Python packages and slow builds (rclone, restic, Litestream, OpenTofu)
 	@$(PYTHON) -I tools/client_programs.py all
+	-@$(BIN)/python tools/arm64.py
 
 etcd: setup ## Download etcd into .tools/ unless it is installed
 	@$(BIN)/python tools/etcd.py

@@ -27,6 +27,7 @@ from refusals import SetupError
 from tests import needs
 from tests.compatibility.released import RELEASES
 from tests.deploy import containers
+from tools.full_run import record
 
 ROOT = Path(__file__).resolve().parent.parent
 DEBIAN_RELEASES = ("12", "13")
@@ -209,7 +210,7 @@ def release(engine: str | None, *, has_registry: bool) -> None:
     engine = engine or ("docker" if has_registry and not shutil.which("podman") else "podman")
     version = first_match(ROOT / "objstore/__init__.py", VERSION)
     print(f"release: checking the checkout and the prerequisites for {version}", flush=True)
-    problems = [*source_problems(ROOT, version)]
+    problems = [*source_problems(ROOT, version), *record.problems(ROOT)]
     if problems := problems or [*machine_problems(engine, has_registry=has_registry)]:
         raise SetupError("cannot start:" + "".join(f"\n  - {problem}" for problem in problems))
     directory = ROOT / "dist" / version
@@ -218,6 +219,7 @@ def release(engine: str | None, *, has_registry: bool) -> None:
         steps.build()
     for path in sorted(directory.iterdir()):
         print(f"{path.stat().st_size:>13,}  {path.relative_to(ROOT)}")
+    print(record.report(record.read(ROOT)["parts"]))
     print(f"release: {version} is built from commit {steps.commit}")
 
 

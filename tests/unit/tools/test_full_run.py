@@ -1,0 +1,124 @@
+"""`make test-all` on a small repository, and the check of its record by `make release`."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import pytest
+
+from tests.needs import require
+from tools.full_run import record
+from tools.full_run.__main__ import main
+from tools.full_run.parts import Commands, Tier
+
+COMMIT = "git add . && git -c user.name=test -c user.email=test@example.com commit -q -m change"
+TESTS = """
+import os, pathlib, pytest
+
+@pytest.fixture(autouse=True)
+def trace(request):
+    with open("results/trace", "a") as file:
+        print(request.node.name[5:], file=file)
+    yield
+    assert request.node.name != os.environ.get("BROKEN_TEARDOWN")
+
+def test_a(): pass
+def test_b(): exec(os.environ.get("ACTION", ""))
+"""
+
+
+class Project:
+    def __init__(self, root):
+        self.root = root
+        self.parts = [Tier("fast", "not system", ["--assert=plain", "--tb=line"])]
+
+    def shell(self, script):
+        subprocess.run(["sh", "-ec", script], cwd=self.root, check=True)
+
+    def use_commands(self, **scripts):
+        commands = {n: ["sh", "-c", f"echo {n} >> results/trace; {s}"] for n, s in scripts.items()}
+        self.parts = [Commands("suite", commands)]
+
+    def run(self, *arguments, **variables):
+        """Return the exit code, and the names of the steps that ran."""
+        (trace := self.root / "results/trace").write_text("")
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in variables.items():
+                patch.setenv(name, value)
+            code = main(["--suites=.", *arguments], self.root, lambda _: self.parts)
+        return code, "".join(trace.read_text().split())
+
+    def refusal(self):
+        return "".join(record.problems(self.root))
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    require("git")
+    for name in [name for name in os.environ if name.startswith("GIT_")]:
+        monkeypatch.delenv(name)  # In a Git hook, they name the real repository.
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    project = Project(tmp_path)
+    project.shell("mkdir tests docs results; touch pytest.ini docs/guide.md dev.lock; git init -q")
+    (tmp_path / ".gitignore").write_text("results/\n__pycache__/\n")
+    (tmp_path / "tests/test_one.py").write_text(TESTS)
+    (tmp_path / "tests/test_two.py").write_text(
+        'from test_one import trace\ndef test_c(): open("docs/guide.md").close()\n'
+    )
+    project.shell(COMMIT)
+    return project
+
+
+def test_killed_run_resumes_and_a_changed_page_repeats_only_its_readers(project):
+    assert project.run(ACTION="os.kill(os.getpid(), 9)") == (1, "ab")
+    assert "no full test run" in project.refusal()
+    assert project.run(PYTEST_ADDOPTS="-k test_a") == (0, "bc")
+    project.shell(COMMIT)
+    assert (project.run(), project.refusal()) == ((0, ""), "")
+    project.shell(f"echo 7 > docs/guide.md; {COMMIT}")
+    assert "documentation changed" in project.refusal()
+    assert (project.run(), project.refusal()) == ((0, "c"), "")
+    assert len(record.read(project.root)["parts"]["fast"]["commits"]) == 2
+
+
+def test_skips_and_failures_need_a_recorded_decision(project):
+    skip = "pytest.skip('not tested: Trino as a client: not built')"
+    assert project.run(ACTION=skip, BROKEN_TEARDOWN="test_a") == (1, "abc")
+    assert project.run("--status", "--without=trino") == (1, "")
+    assert project.run("--repeat-failed=full disk", "--without=trino", ACTION=skip) == (0, "ab")
+    assert project.run("--status", "--without=samba") == (1, "")
+    part = record.read(project.root)["parts"]["fast"]
+    assert part["counts"] == {"passed": 2, "skipped": 1}
+    assert "FAILED EARLIER: tests/test_one.py::test_a: full disk" in part["notes"]
+
+
+def test_skipped_module_leaves_its_part_incomplete(project):
+    project.shell(f"echo 'import pytest; pytest.importorskip(\"absent\")' > test_x.py; {COMMIT}")
+    assert project.run() == (1, "abc")
+
+
+def test_failed_command_is_not_repeated_but_one_that_could_not_run_is(project):
+    project.use_commands(a="true", b="exit 1", c="exit 2")
+    assert project.run("--minutes=0") == (1, "")
+    assert project.run() == (1, "abc")
+    assert project.run() == (1, "c")
+
+
+@pytest.mark.parametrize("file", ["dev.lock", "tests/test_one.py", "new.py"])
+def test_changed_source_voids_all_results(project, file):
+    project.use_commands(a="true")
+    assert project.run() == (0, "a")
+    project.shell(f"echo >> {file}")
+    assert project.run() == (2, "")
+    project.shell(COMMIT)
+    assert "other source code" in project.refusal()
+    assert project.run() == (0, "a")
+
+
+def test_result_is_discarded_if_the_source_changed_meanwhile(project):
+    project.use_commands(a=f"echo >> dev.lock; {COMMIT}")
+    assert project.run() == (2, "a")
+    project.shell("git reset -q --hard HEAD~")
+    assert project.run("--status") == (1, "")

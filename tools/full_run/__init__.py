@@ -1,0 +1,1 @@
+"""The resumable run of all tests before a release (`make test-all`)."""

@@ -1,0 +1,67 @@
+"""The summary of a full run. That of a complete run is committed, so that `make release` can check it on any machine."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from tests import needs
+from tools.full_run.checkout import RECORD, Checkout
+from tools.full_run.journal import EXPLAINED, FAILED, PASSED, PENDING, SKIPPED, Journal, Step
+
+
+def summarize(journal: Journal, steps: Sequence[Step], without: Sequence[str]) -> dict[str, Any]:
+    """Return the state of a part. `without` names the prerequisites whose tests may be skipped."""
+    results = {step: journal.result(step) for step in steps}
+    counts = Counter(result.outcome for result in results.values())
+    skips = Counter(result.detail for result in results.values() if result.outcome == SKIPPED)
+    waived = [f"{needs.SKIPPED}{needs.NEEDS[name].untested}: " for name in without]
+    waived_count = sum(n for reason, n in skips.items() if any(one in reason for one in waived))
+    notes = [f"SKIPPED ({n}): {reason.removeprefix('Skipped: ')}" for reason, n in skips.items()]
+    for step, result in results.items():
+        if result.outcome == FAILED:
+            notes.append(f"FAILED: {step.name}")
+        explanations = [one.detail for one in journal.history[step] if one.outcome == EXPLAINED]
+        notes += [f"FAILED EARLIER: {step.name}: {cause}" for cause in explanations]
+    notes += [f"next: {step.name}" for step, one in results.items() if one.outcome == PENDING][:1]
+    return {
+        "is_complete": counts[PASSED] + waived_count == len(results),
+        "counts": dict(sorted(counts.items())),
+        "commits": sorted({one.commit for one in results.values() if one.outcome == PASSED}),
+        "notes": notes,
+    }
+
+
+def report(parts: dict[str, Any]) -> str:
+    lines = []
+    for name, part in parts.items():
+        state = "complete" if part["is_complete"] else "INCOMPLETE"
+        counts = ", ".join(f"{count} {outcome}" for outcome, count in part["counts"].items())
+        commits = " ".join(commit[:8] for commit in part["commits"])
+        lines.append(f"{name:<10}{state:<12}{counts}{commits and ' on '}{commits}")
+        lines += [f"    {note}" for note in part["notes"]]
+    return "\n".join(lines)
+
+
+def write(checkout: Checkout, parts: dict[str, Any]) -> None:
+    record = {"source": checkout.source, "documentation": checkout.documentation, "parts": parts}
+    (checkout.root / RECORD).write_text(json.dumps(record, indent=2) + "\n", encoding="utf-8")
+
+
+def read(root: Path) -> dict[str, Any]:
+    return json.loads((root / RECORD).read_bytes()) if (root / RECORD).exists() else {}
+
+
+def problems(root: Path) -> Iterator[str]:
+    """Yield the reason why the record does not cover the last commit, if there is one."""
+    record, checkout = read(root), Checkout.read(root)
+    remedy = f"run `make test-all`, and commit {RECORD}"
+    if not record:
+        yield f"no full test run is recorded: {remedy}"
+    elif record["source"] != checkout.source:
+        yield f"the recorded test run is of other source code: {remedy}"
+    elif record["documentation"] != checkout.documentation:
+        yield f"the documentation changed, so the tests that read it must run again: {remedy}"
