@@ -173,7 +173,7 @@ class ShareViews:
         ):
             raise denial(action)
 
-    async def working(self, principal: AdminPrincipal, _: Nothing) -> Shares:
+    async def list_active(self, principal: AdminPrincipal, _: Nothing) -> Shares:
         """List the links of the caller; the account sees those of all its users."""
         fetched = await self._fetches.of(principal.caller.identity.canonical_id)
         return Shares(

@@ -53,15 +53,16 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
 
     goal: Goal
     walk: PartitionWalk = msgspec.field(default_factory=PartitionWalk.start)
-    level: int = _COUNTING
+    min_urgency: int = _COUNTING
     """The lowest urgency that the current pass heals."""
-    left_over: int = 0
-    """The highest urgency that the current pass has skipped."""
+    skipped_urgency: int = 0
+    """The highest urgency that the current pass has skipped, and so that of the next pass. 0 if it has skipped nothing."""
     total: tuple[int, int] = (0, 0)
     """The extents that were counted, and their bytes."""
-    left: dict[PartitionId, tuple[int, int]] = {}
+    remaining: dict[PartitionId, tuple[int, int]] = {}
     """The part of the total that is not healed yet. Later passes read only these partitions."""
-    left_s: int | None = None
+    eta_s: int | None = None
+    """The estimated time until the run ends. None while that is unknown, or the run is paused."""
     waiting: int = 0
     """Extents that failed in the current pass."""
     cause: str = ""
@@ -79,52 +80,52 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
     @property
     def has_only_lost(self) -> bool:
         """Whether the attempt is over, and only unrecoverable extents are left."""
-        is_over = not self.walk.pending and not self.left_over
+        is_over = not self.walk.pending and not self.skipped_urgency
         return is_over and 0 < self.waiting == self.waiting_lost
 
     @property
     def is_counting(self) -> bool:
-        return self.level == _COUNTING
+        return self.min_urgency == _COUNTING
 
     @property
     def is_complete(self) -> bool:
-        return not self.walk.partitions_left and not self.left_over
+        return not self.walk.partitions_left and not self.skipped_urgency
 
     @property
     def urgency(self) -> Urgency:
         """The highest urgency that an extent may still have."""
         is_last = self.is_counting or self.has_missed_urgent
-        return Urgency.LAST if is_last else Urgency(self.level)
+        return Urgency.LAST if is_last else Urgency(self.min_urgency)
 
     @property
     def cost_left(self) -> int:
         return cost_of(*self._sum_left())
 
     def count(self, partition: PartitionId, size: int) -> None:
-        extents, size_bytes = self.left.get(partition, (0, 0))
-        self.left[partition] = extents + 1, size_bytes + size
+        extents, size_bytes = self.remaining.get(partition, (0, 0))
+        self.remaining[partition] = extents + 1, size_bytes + size
         self.total = self.total[0] + 1, self.total[1] + size
 
     def count_done(self, partition: PartitionId, size: int) -> None:
-        extents, size_bytes = self.left.get(partition, (0, 0))
-        self.left[partition] = max(0, extents - 1), max(0, size_bytes - size)
+        extents, size_bytes = self.remaining.get(partition, (0, 0))
+        self.remaining[partition] = max(0, extents - 1), max(0, size_bytes - size)
 
     def advance(self, walk: PartitionWalk) -> None:
         """Move the position. A finished partition has no work left, even if clients deleted some of its extents."""
         self.walk = walk
-        if not self.left_over:
+        if not self.skipped_urgency:
             unfinished = walk.pending | walk.failed
-            self.left = {p: left for p, left in self.left.items() if p in unfinished}
+            self.remaining = {p: left for p, left in self.remaining.items() if p in unfinished}
 
     def next_pass(self) -> bool:
-        """Start the pass for what the finished one left over. Return False if there is nothing."""
-        if not self.left_over:
+        """Start the pass for what the finished one skipped. Return False if there is nothing."""
+        if not self.skipped_urgency:
             return False
-        if self.level >= Urgency.LAST:
+        if self.min_urgency >= Urgency.LAST:
             self.has_missed_urgent = bool(self.walk.failed)
-        self.left = dict.fromkeys(self.walk.failed, (0, 0)) | self.left
-        self.walk = PartitionWalk(dict.fromkeys(sorted(self.left), ()))
-        self.level, self.left_over = self.left_over, 0
+        self.remaining = dict.fromkeys(self.walk.failed, (0, 0)) | self.remaining
+        self.walk = PartitionWalk(dict.fromkeys(sorted(self.remaining), ()))
+        self.min_urgency, self.skipped_urgency = self.skipped_urgency, 0
         self.waiting, self.waiting_lost, self.cause = 0, 0, ""
         return True
 
@@ -142,11 +143,11 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
             extents_left=extents_left,
             size_bytes=self.total[1],
             bytes_left=bytes_left,
-            left_s=self.left_s,
+            left_s=self.eta_s,
         )
 
     def _sum_left(self) -> tuple[int, int]:
-        left = self.left.values()
+        left = self.remaining.values()
         return sum(extents for extents, _ in left), sum(size for _, size in left)
 
 

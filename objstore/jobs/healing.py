@@ -21,15 +21,7 @@ from time import monotonic
 from typing import ClassVar, Final, NamedTuple
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.heal_batch import (
-    Batch,
-    Failure,
-    Outcomes,
-    Task,
-    Verdict,
-    heal_each,
-    spread,
-)
+from objstore.jobs.heal_batch import Batch, Failure, Outcomes, Task, Verdict, heal_each, spread
 from objstore.jobs.heal_checkpoint import (
     Goal,
     HealCheckpoint,
@@ -206,7 +198,7 @@ class HealingJob(Job):
 
     async def _run(self, state: HealCheckpoint) -> None:
         """Heal until the run is complete, only failed extents are left, or the goal changes."""
-        if not state.walk.pending and not state.left_over:
+        if not state.walk.pending and not state.skipped_urgency:
             state.retry()
         self._overall, self._cost_per_s = RateMeter(), 0.0
         self._metered_s = self._saved_s = monotonic()
@@ -219,11 +211,11 @@ class HealingJob(Job):
         except ObjstoreError:
             if not state.walk.pending:
                 state.next_pass()
-            state.left_s = None
+            state.eta_s = None
             await self._save(state)
             raise
         if not state.is_complete:
-            state.left_s = None
+            state.eta_s = None
             await self._save(state)
 
     async def _save_if_due(self, state: HealCheckpoint) -> None:
@@ -280,10 +272,10 @@ class HealingJob(Job):
     async def _select(self, state: HealCheckpoint, piece: Slice, window: deque[Found]) -> None:
         for reference in piece.references:
             urgency = await self._assess(state.goal, reference.extent)
-            if urgency >= state.level:
+            if urgency >= state.min_urgency:
                 window.append(Found(piece, reference, urgency))
             elif urgency:
-                state.left_over = max(state.left_over, int(urgency))
+                state.skipped_urgency = max(state.skipped_urgency, int(urgency))
                 if state.is_counting:
                     state.count(piece.partition, reference.extent.size)
         if piece.references or piece.end is not None:
@@ -314,7 +306,7 @@ class HealingJob(Job):
                 state.waiting, state.cause = state.waiting + 1, failure.cause
                 failed.append(found.slice)
                 blocking = failure.cause if failure.verdict is Verdict.BLOCKS_ALL else blocking
-            elif found.urgency == state.level:
+            elif found.urgency == state.min_urgency:
                 state.count_done(found.slice.partition, found.reference.extent.size)
         if blocking:
             raise DriveUnavailable(blocking)
@@ -323,7 +315,7 @@ class HealingJob(Job):
         await self._save_if_due(state)
         await self._rest(step_s)
         self._overall.add(cost_before - state.cost_left, monotonic() - self._metered_s)
-        self._metered_s, state.left_s = monotonic(), self._overall.seconds_for(state.cost_left)
+        self._metered_s, state.eta_s = monotonic(), self._overall.seconds_for(state.cost_left)
         return failed
 
     async def _spread(self, goal: Goal, taken: list[Found]) -> Outcomes:

@@ -50,11 +50,7 @@ from objstore.jobs.rewrite import Rewriter
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import Reference
-from objstore.metadata.state_machine.commands import (
-    Command,
-    CommandResult,
-    MoveShards,
-)
+from objstore.metadata.state_machine.commands import Command, CommandResult, MoveShards
 from objstore.model.errors import (
     CorruptRecord,
     DriveUnavailable,
@@ -409,7 +405,7 @@ class Rebalancer(HealingJob):
         """Wait while the rebalance is paused."""
         while await read_throttle(self._control) == 0 and await self._goal() == state.goal:
             if not self._is_paused:
-                self._is_paused, state.left_s = True, None
+                self._is_paused, state.eta_s = True, None
                 await self._save(state)
             await self.pause(_POLL_S)
             self._metered_s = monotonic()

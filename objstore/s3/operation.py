@@ -112,7 +112,7 @@ class Operation(Struct, frozen=True, kw_only=True):
     names_region: bool = False
     """Every response except a 404 reports the bucket's region, even an error (s3 rule 1.3.10)."""
     allows_anonymous_initiator: bool = False
-    has_other_permission: bool = False
+    accepts_minio_permission: bool = False
     """A request that no policy allows or denies is authorized again, as MinIO would (`Permits.to_begin`)."""
     reveals_missing_keys: bool = False
     """A caller who may read a key learns that it is missing, even without the permission to list (s3 rule 6.3.11)."""

@@ -115,7 +115,7 @@ class Permits:
         asked, cause = self._asked, denial.__cause__
         row, bucket = asked.operation, asked.bucket
         is_implicit = isinstance(cause, Refusal) and cause.decision.statement is None
-        if not (row.has_other_permission and is_implicit and bucket):
+        if not (row.accepts_minio_permission and is_implicit and bucket):
             return False
         if asked.key is None and not asked.caller.identity.is_anonymous:
             other = about(replace(asked, key=b""), bucket, None)

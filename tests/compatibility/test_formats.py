@@ -27,7 +27,14 @@ FORMATS = {
 }
 RECORDS = FORMATS["records"]
 
-RENAMED_FIELDS: dict[str, dict[str, str]] = {}
+RENAMED_FIELDS: dict[str, dict[str, str]] = {
+    "HealCheckpoint": {
+        "level": "min_urgency",
+        "left_over": "skipped_urgency",
+        "left": "remaining",
+        "left_s": "eta_s",
+    }
+}
 """New field names by released class name, without its module, and released field name.
 
 Only for structs with `array_like` and for named tuples, which encode positions instead of names.

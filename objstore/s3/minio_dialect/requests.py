@@ -125,7 +125,7 @@ IN_REQUESTS: Final = (
         "a version ID needs `s3:GetObjectVersion`, and the location needs a permission on `BUCKET`",
         "`s3:GetObject` covers the ID of the current version, and a user's permission on `BUCKET/*` covers the location",
         "mc and minio-py send these requests for ordinary transfers",
-        row=lambda row: replace(row, has_other_permission=True),
+        row=lambda row: replace(row, accepts_minio_permission=True),
     ),
     Difference(
         ("DeleteObject", "DeleteObjects"),

@@ -15,13 +15,7 @@ from objstore import __version__
 from objstore.admin.api import AdminApi
 from objstore.admin.body import read_body
 from objstore.admin.bucket_replication import BucketReplicationApi
-from objstore.admin.buckets import (
-    Buckets,
-    BucketsAsked,
-    BucketViews,
-    MayAnswers,
-    MayAsked,
-)
+from objstore.admin.buckets import Buckets, BucketsAsked, BucketViews, MayAnswers, MayAsked
 from objstore.admin.changes import ChangeFeedApi
 from objstore.admin.connection import host_name
 from objstore.admin.errors import ConsoleError
@@ -33,13 +27,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.admin.replication_verify import ReplicationVerifyApi
 from objstore.admin.reports import ReportsApi
 from objstore.admin.responses import JsonResponse
-from objstore.admin.shares import (
-    NewShare,
-    ShareNamed,
-    Shares,
-    ShareViews,
-    ShownShare,
-)
+from objstore.admin.shares import NewShare, ShareNamed, Shares, ShareViews, ShownShare
 from objstore.admin.snapshot_schedules import SnapshotSchedulesApi
 from objstore.admin.snapshots import SnapshotsApi
 from objstore.api.app import NodeApp
@@ -238,7 +226,7 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
         method="GET",
         path="shares",
         summary="List share links.",
-        serve=shares.working,
+        serve=shares.list_active,
         response=Shares,
     )
     yield Operation(

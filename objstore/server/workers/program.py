@@ -1,6 +1,6 @@
 """Detection of an in-place upgrade, which replaces the installed program under a running server.
 
-What was loaded goes on as it was. A process that is started now would get other code than the one that it has to work with.
+Running processes keep the code that they have imported. A new worker would load another version than the main process runs.
 """
 
 from __future__ import annotations
