@@ -40,7 +40,7 @@ class Observer(Protocol):
         ...
 
     def request_failed(self, operation: str, request_id: str, error: BaseException) -> None:
-        """Take note of a fault of ours, with its traceback."""
+        """Record an internal error, with its traceback."""
         ...
 
 
@@ -52,8 +52,10 @@ class Edge(Struct, frozen=True):
     authenticator: Authenticator
     clock: Clock
     observer: Observer
+    read_strips_slashes: Callable[[], Awaitable[bool]]
+    """Returns the setting `strip_leading_slashes`, or else the store's default."""
     region: str = "us-east-1"
-    """What signatures name."""
+    """The region that clients sign requests for."""
     names: HostNames = _NO_NAMES
     """Host names below which buckets are addressed as hosts."""
     console_url: str = ""
@@ -63,6 +65,4 @@ class Edge(Struct, frozen=True):
     ignores_canned_acls: bool = False
     lists_accessible_buckets: bool = False
     has_minio_dialect: bool = False
-    strips_leading_slashes: bool | Callable[[], Awaitable[bool]] = False
-    """The setting, or a function that reads the store's default."""
     allows_sse_c_over_http: bool = False

@@ -32,7 +32,6 @@ from objstore.api.request_input import InputReader
 from objstore.api.respond import Send, StreamAborted
 from objstore.api.responder import AuthorizedEvents, Responder
 from objstore.api.spool import SpoolFile
-from objstore.cluster.control.lease import Lease
 from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
@@ -59,11 +58,7 @@ from objstore.s3.copy_source import SNAPSHOT_VERSION
 from objstore.s3.leading_slashes import without_leading_slashes
 from objstore.s3.minio_dialect import Dialect
 from objstore.s3.minio_extensions import refuse_headers
-from objstore.s3.misdirected import (
-    buckets_in_doubt,
-    in_doubt,
-    missing_bucket,
-)
+from objstore.s3.misdirected import buckets_in_doubt, in_doubt, missing_bucket
 from objstore.s3.operation import Access, BodyKind, Encoder, Operation, Scope
 from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import RawRequest, S3Request
@@ -78,11 +73,7 @@ from objstore.s3.signature import (
     hoisted_headers,
     is_presigned,
 )
-from objstore.s3.snapshots import (
-    SNAPSHOT_HEADERS,
-    snapshot_to_read,
-    with_snapshot_headers,
-)
+from objstore.s3.snapshots import SNAPSHOT_HEADERS, snapshot_to_read, with_snapshot_headers
 from objstore.s3.target import parse_target
 from objstore.scheduling.ticket import CURRENT, Scheduler
 from objstore.service.identities import NOBODY
@@ -94,7 +85,7 @@ __all__ = ["CALLER", "Endpoint", "Handler", "Pipeline"]
 
 Handler = Callable[[Call, Any], Awaitable[Any]]
 ExtraHeaders = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
-"""Takes the name, call, input and output of a successful operation."""
+"""Returns the response headers that depend on a bucket's configurations, given an operation's name, call, input and output."""
 
 _WITHOUT_BUCKET_LOOKUP = frozenset({"CreateBucket", "PreflightRequest"})
 _OBJECT_READS: Final = ("GetObject", "HeadObject")
@@ -130,7 +121,9 @@ class Pipeline:
         self,
         edge: Edge,
         *,
+        ensure_current: Callable[[], Awaitable[None]],
         handlers: dict[str, Handler],
+        extra_headers: ExtraHeaders,
         find_version: FindVersion,
         find_encryption: FindEncryption,
         hash_pool: Executor,
@@ -139,7 +132,10 @@ class Pipeline:
         spools: SpoolFile,
         public_url: str = "",
     ) -> None:
+        self.ensure_current = ensure_current
+        """The node's `serving_check`. Every front end awaits it before it trusts a key or a policy."""
         self._handlers = handlers
+        self._extra_headers = extra_headers
         self.scheduler = scheduler
         self._admission = Admission(scheduler)
         self._find_version = find_version
@@ -157,7 +153,9 @@ class Pipeline:
         self._ignores_canned_acls = edge.ignores_canned_acls
         self._lists_accessible_buckets = edge.lists_accessible_buckets
         self._dialect = Dialect(is_enabled=edge.has_minio_dialect)
-        self._strips_slashes = edge.strips_leading_slashes
+        self._read_strips_slashes = edge.read_strips_slashes
+        self._strips_slashes: bool | None = None
+        """None until the first request has read it."""
         self._input = InputReader(
             hash_pool, spools, allows_sse_c_over_http=edge.allows_sse_c_over_http
         )
@@ -168,12 +166,6 @@ class Pipeline:
         self._requests_count = 0
         self.is_draining = False
         self.recorder: AccessRecorder | None = None
-        self.require_current: Callable[[], None] = lambda: None
-        """Raises `Unavailable` while this node's copy of keys and policies is known to be outdated."""
-        self.lease: Lease | None = None
-        """The serving lease of a cluster node."""
-        self.extra_headers: ExtraHeaders = _no_headers
-        """Returns response headers that depend on the bucket's configurations. Uploads to a bucket that has none skip it."""
 
     async def __call__(
         self,
@@ -215,12 +207,6 @@ class Pipeline:
                 seconds = self._clock.monotonic_s() - started_s
                 await self.recorder.request(exchange, self.host_id, seconds)
 
-    async def ensure_current(self) -> None:
-        """Return when this node has every acknowledged change of buckets, keys and policies. Raises `Unavailable`."""
-        self.require_current()
-        if self.lease is not None and not self.lease.is_held():
-            await self.lease.wait(self.require_current)
-
     def drain(self) -> None:
         """Refuse new requests from now on; the ones in flight finish."""
         self.is_draining = True
@@ -255,8 +241,9 @@ class Pipeline:
         audit.note_caller(caller)
         if self.is_draining:
             raise Draining
-        if self._strips_slashes and known is None:  # The console names keys as they are listed.
-            request, operation = await self._strip_slashes(request, operation)
+        # The console names keys as they are listed.
+        if known is None and await self._is_stripping_slashes():
+            request, operation = without_leading_slashes(request, operation)
             exchange.operation = operation
         if caller.pin is None and not exchange.names_snapshot:
             return await self._run(exchange, request, operation, caller, proof, now)
@@ -272,14 +259,10 @@ class Pipeline:
                 raise SnapshotGone from error
             raise
 
-    async def _strip_slashes(
-        self, request: S3Request, operation: Operation
-    ) -> tuple[S3Request, Operation]:
-        if callable(self._strips_slashes):
-            self._strips_slashes = await self._strips_slashes()
-        if not self._strips_slashes:
-            return request, operation
-        return without_leading_slashes(request, operation)
+    async def _is_stripping_slashes(self) -> bool:
+        if self._strips_slashes is None:
+            self._strips_slashes = await self._read_strips_slashes()
+        return self._strips_slashes
 
     async def require_snapshot(self, caller: Caller) -> None:
         """Raise `AccessDenied` if the caller is pinned to a deleted snapshot. Clients would take a 404 for a missing key."""
@@ -314,9 +297,7 @@ class Pipeline:
         exchange.request = request = self._in_bucket(request, operation, bucket)
         context = self._context(exchange, request, operation, caller, bucket, proof, now)
         permits = self._permits(exchange, context)
-        if handler is not None and is_filtered_listing(
-            context, is_enabled=self._lists_accessible_buckets
-        ):
+        if handler and is_filtered_listing(context, is_enabled=self._lists_accessible_buckets):
             handler = partial(list_accessible, handler, context)  # authorizes each bucket
         else:
             await permits.to_begin()
@@ -329,9 +310,37 @@ class Pipeline:
         CURRENT.get().recheck = partial(self._recheck, context, proof, exchange.scope.get(CALLER))
         typed = await self._input.read(exchange, request, operation, proof)
         await permits.to_go_on(typed)
-        call = Call(
-            identity=caller.identity,
-            now=now,
+        call = self._call(exchange, request, context, permits)
+        try:
+            exchange.output = output = await handler(call, typed)
+        except (NoSuchKey, NoSuchVersion):
+            if other := self._dialect.with_other_source(request):
+                return await self._run_again(exchange, other, operation, proof)
+            if not operation.reveals_missing_keys and (denial := permits.listing_denial()):
+                raise AccessDenied from denial
+            raise
+        if type(output) is EventStream:
+            authorize = partial(self._authorize_again, context, proof)
+            exchange.output = AuthorizedEvents(output, authorize)
+        is_plain_upload = operation.body is _STREAM and not call.bucket.configurations
+        return (
+            []
+            if is_plain_upload
+            else await self._extra_headers(operation.name, call, typed, output)
+        )
+
+    def _call(
+        self,
+        exchange: Exchange,
+        request: S3Request,
+        context: AuthorizationContext,
+        permits: Permits,
+    ) -> Call:
+        """Describe an authorized request to its handler."""
+        operation, bucket = context.operation, context.bucket
+        return Call(
+            identity=context.caller.identity,
+            now=context.now,
             request_id=exchange.request_id,
             bucket=bucket,  # type: ignore[arg-type]  # None only for operations that take no bucket
             body=exchange.body,  # type: ignore[arg-type]  # None only for operations without a stream
@@ -346,21 +355,6 @@ class Pipeline:
             report_entry=partial(
                 self._observer.request_refused, operation.name, exchange.request_id, 200
             ),
-        )
-        try:
-            exchange.output = output = await handler(call, typed)
-        except (NoSuchKey, NoSuchVersion):
-            if other := self._dialect.with_other_source(request):
-                return await self._run_again(exchange, other, operation, proof)
-            if not operation.reveals_missing_keys and (denial := permits.listing_denial()):
-                raise AccessDenied from denial
-            raise
-        if type(output) is EventStream:
-            authorize = partial(self._authorize_again, context, proof)
-            exchange.output = AuthorizedEvents(output, authorize)
-        is_plain_upload = operation.body is _STREAM and not call.bucket.configurations
-        return (
-            [] if is_plain_upload else await self.extra_headers(operation.name, call, typed, output)
         )
 
     def _in_bucket(
@@ -528,10 +522,6 @@ class Pipeline:
             region=self._region,
             encryption=None,
         )
-
-
-async def _no_headers(*_: object) -> HeaderPairs:
-    return []
 
 
 def _as_seen(

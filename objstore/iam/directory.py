@@ -97,7 +97,16 @@ class PolicyUses(NamedTuple):
 class Directory(RecordStore):
     """Users, groups and policies of all accounts."""
 
-    def __init__(self, control: ControlStore, sealer: Sealer, *, jitter: random.Random) -> None:
+    def __init__(
+        self,
+        control: ControlStore,
+        sealer: Sealer,
+        *,
+        jitter: random.Random,
+        now: Callable[[], Instant],
+        fixed_account: Callable[[str], Caller | None],
+        fixed_secret: Callable[[str], str | None],
+    ) -> None:
         self.sealer = sealer
         super().__init__(
             control, ControlView(control, PREFIX, jitter=jitter, on_change=self._apply)
@@ -115,11 +124,11 @@ class Directory(RecordStore):
             lambda name: self._records.get(item_key(OIDC_ACCOUNT, Kind.POLICY, name)),
             compiled_policy,
         )
-        self.fixed_account: Callable[[str], Caller | None] = lambda _: None
-        """Returns root or an account from the settings by name. The gateway sets this and the next two."""
-        self.fixed_secret: Callable[[str], str | None] = lambda _: None
+        self.fixed_account = fixed_account
+        """Returns root or an account from the settings by name."""
+        self.fixed_secret = fixed_secret
         """Returns the secret of an access key from the settings."""
-        self.now: Callable[[], Instant] = lambda: _NEVER
+        self.now = now
         """The clock by which service accounts expire."""
         self.on_rate_limit: Callable[[Subject, RateLimit | None], None] = lambda *_: None
         """Called for each limit that is loaded, changed or removed."""

@@ -109,7 +109,7 @@ class TrashPurger(Job):
         clock: Clock,
         *,
         retention_s: float,
-        trusted_now: Callable[[], Instant] | None = None,
+        trusted_now: Callable[[], Instant],
     ) -> None:
         """The retention period ends by `trusted_now`, so that a jump of the clock does not empty the trash."""
         super().__init__()
@@ -121,10 +121,9 @@ class TrashPurger(Job):
 
     async def work(self) -> JobState:
         """Purge every drive once; a drive that is offline keeps its trash."""
-        read_time = self._trusted_now or self._clock.now
         for drive in tuple(self._drives):
             with suppress(DriveUnavailable):
-                await _purge(drive, read_time(), self._retention_s)
+                await _purge(drive, self._trusted_now(), self._retention_s)
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:

@@ -86,9 +86,9 @@ class SweepSettings(Struct, frozen=True, kw_only=True):
     """The start of a standalone server. No earlier write is still in flight, so its orphans need not reach `age_s`."""
     judges_copies: bool = True
     """Whether all repairs run in this process. Only then can the sweep distinguish a new copy from a surplus one."""
-    trusted_now: Callable[[], Instant] | None = None
+    trusted_now: Callable[[], Instant]
     """The earliest trusted time. It exposes a clock that was already ahead when the process started."""
-    is_coordinator: Callable[[], bool] = lambda: True
+    is_coordinator: Callable[[], bool]
     save_every_s: float = 10.0
     """A shorter sweep saves nothing, unless it is incomplete."""
     references_max: int = HASHES_MAX
@@ -325,7 +325,7 @@ class Sweeper(Job):
         settings, run_s = self._settings, self._clock.monotonic_s() - self._opened_s
         expected = self._opened_at + int(run_s * MS_PER_SECOND)
         now = self._clock.now()
-        earliest = min(now, expected, settings.trusted_now() if settings.trusted_now else now)
+        earliest = min(now, expected, settings.trusted_now())
         limit = earliest - int(settings.age_s * MS_PER_SECOND)
         if now >= expected - _BACK_MS_MAX:
             limit = max(limit, min(settings.begun_at, earliest))

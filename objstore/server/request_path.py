@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from objstore.api.access_recorder import AccessRecorder
-from objstore.cluster.control.lease import Lease
+from objstore.cluster.control.lease import Lease, serving_check
 from objstore.cluster.control.propagating_store import PropagatingStore
-from objstore.cluster.control.store import ControlStore, MirroredStore
+from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate, mirrored_level
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -100,8 +100,8 @@ class Stores:
     root_keys: RootKeys
     distance: Callable[[DriveId], int] | None = None
     """Ranks drives for reads, if some are remote."""
-    lease: Lease | None = None
-    """The serving lease of a cluster node."""
+    lease: Lease | None
+    """The serving lease of a cluster node. None on a standalone server."""
 
 
 class RequestPath(NamedTuple):
@@ -156,6 +156,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     parts = GatewayParts(
         settings=stores.settings,
         control=control,
+        ensure_current=serving_check(stores.control, stores.lease),
         catalog=stores.catalog,
         data=data,
         ids=ids,
@@ -169,9 +170,6 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     data.on_loss = gateway.services.lost_data.mark
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
-    if isinstance(stores.control, MirroredStore):
-        gateway.pipeline.require_current = stores.control.require_current
-    gateway.pipeline.lease = stores.lease
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
     await process.start(*follow_limits(gateway.scheduler, gateway.directory, gateway.registry))
     await process.start(gateway.directory.follow, is_vital=True)

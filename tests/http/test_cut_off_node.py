@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
+from objstore.cluster.control.lease import serving_check
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ClusterSettings
 from objstore.observability.metrics import Metrics
@@ -42,6 +43,7 @@ def web_of(node):
     parts = GatewayParts(
         settings=SETTINGS,
         control=node.control,
+        ensure_current=serving_check(node.control, None),
         catalog=node.catalog,
         data=None,
         ids=Ids(os.urandom),

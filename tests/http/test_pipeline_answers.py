@@ -280,11 +280,11 @@ def test_draining_node_takes_no_new_work(run):
 
 
 def test_a_node_with_outdated_keys_serves_only_its_health_endpoints(run):
-    def refuse():
+    async def refuse():
         raise public_error(BEHIND)
 
     async def story(web):
-        web.node.app.s3.require_current = refuse
+        web.node.app.s3.ensure_current = refuse
         form = [("content-type", "application/x-www-form-urlencoded")]
         for answer in (
             await web.ask("GET", "/box"),

@@ -29,7 +29,7 @@ async def give_back(web, drives, catalog, data, ids):
     while await GarbageCollector(catalog, data, ids, web.clock).work() is JobState.BUSY:
         pass
     web.clock.at += 10**12  # the trash carries the time of the file system
-    await TrashPurger(drives, web.clock, retention_s=1).work()
+    await TrashPurger(drives, web.clock, retention_s=1, trusted_now=web.clock.now).work()
 
 
 def parts_of(web):

@@ -6,12 +6,13 @@ Each process checks the lease before a request. `ServingLeases` renews it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from objstore.cluster.control.problems import NO_LEASE, public_error
+from objstore.cluster.control.store import ControlStore, MirroredStore
 
-__all__ = ["LEASE_WORD", "WAIT_S", "Lease"]
+__all__ = ["LEASE_WORD", "WAIT_S", "Lease", "serving_check"]
 
 LEASE_WORD: Final = 1
 """Index of the shared memory word that holds the expiry time of the node's serving lease, in ms of the boot clock."""
@@ -51,3 +52,20 @@ class Lease:
                 raise public_error(NO_LEASE)
             await asyncio.sleep(_POLL_S)
             check()
+
+
+def serving_check(control: ControlStore, lease: Lease | None) -> Callable[[], Awaitable[None]]:
+    """Return the check that precedes each request. Only a standalone server has no lease.
+
+    The check returns when this node has every acknowledged change of buckets, keys and policies, or raises `Unavailable`.
+    """
+    require_current = (
+        control.require_current if isinstance(control, MirroredStore) else lambda: None
+    )
+
+    async def ensure_current() -> None:
+        require_current()
+        if lease is not None and not lease.is_held():
+            await lease.wait(require_current)
+
+    return ensure_current

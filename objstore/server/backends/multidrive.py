@@ -157,6 +157,7 @@ async def open_multidrive(
         notices=await startup_notices(control, rings, directories),
         host=replicas.coordinator,
         replicas=replicas,
+        lease=None,
     )
     backend.drive_mark_out = DriveMarkOutJob(
         inventory, backend.drives, process.clock, backend.is_catalog_balanced, place_catalog

@@ -126,6 +126,7 @@ async def open_single(
         notices=notices,
         store=store,
         monitor=monitor,
+        lease=None,
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

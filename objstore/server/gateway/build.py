@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import random
 import socket
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -75,6 +75,7 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
 
     settings: Settings
     control: ControlStore
+    ensure_current: Callable[[], Awaitable[None]]
     catalog: Catalog
     data: DataStore
     ids: Ids
@@ -189,8 +190,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     hash_pool = ThreadPool(_HASH_THREADS, "hash", lower_thread_priority)
     gate = FeatureGate(parts.control)
     registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
-    directory = _directory(parts)
-    identities = _identities(settings, parts.root_keys, directory)
+    directory, identities = _identities(parts)
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = CommandPipeline(parts.catalog, gate, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
@@ -254,17 +254,10 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         )
 
 
-def _directory(parts: GatewayParts) -> Directory:
-    sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
-    directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
-    directory.now = parts.clock.now
-    return directory
-
-
 def _edge(
     parts: GatewayParts, registry: BucketRegistry, identities: Identities, refused: DenialLog
 ) -> Edge:
-    settings, strips = parts.settings, parts.settings.s3.strip_leading_slashes
+    settings = parts.settings
     return Edge(
         registry=registry,
         identities=identities,
@@ -278,16 +271,15 @@ def _edge(
         ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
         lists_accessible_buckets=settings.s3.list_accessible_buckets,
         has_minio_dialect=settings.s3.minio_dialect,
-        strips_leading_slashes=partial(_strips_slashes, parts.control)
-        if strips is None
-        else strips,
+        read_strips_slashes=partial(_strips_slashes, parts),
         allows_sse_c_over_http=settings.s3.allow_sse_c_over_http,
     )
 
 
-async def _strips_slashes(control: ControlStore) -> bool:
+async def _strips_slashes(parts: GatewayParts) -> bool:
     """Use `list`, because it reads the node's own copy of the control store, whereas `get` may need etcd."""
-    return bool(await control.list(STRIP_SLASHES_KEY))
+    setting = parts.settings.s3.strip_leading_slashes
+    return bool(await parts.control.list(STRIP_SLASHES_KEY)) if setting is None else setting
 
 
 def _pipeline(
@@ -305,9 +297,11 @@ def _pipeline(
     handlers[put] = services.notifications.validating(handlers[put])
     handlers[put] = services.access_logs.checking(handlers[put])
     handlers[put] = services.replication_rules.saving(handlers[put])
-    pipeline = Pipeline(
+    return Pipeline(
         edge,
+        ensure_current=parts.ensure_current,
         handlers=handlers,
+        extra_headers=services.bucket_replication.with_status(services.lifecycle.headers),
         find_version=services.lists.find_version,
         find_encryption=services.applied_encryption.find,
         hash_pool=hash_pool,
@@ -316,8 +310,6 @@ def _pipeline(
         spools=SpoolFile([directory / TMP_NAME for directory in parts.settings.storage.dirs]),
         public_url=parts.settings.listen.public_url,
     )
-    pipeline.extra_headers = services.bucket_replication.with_status(services.lifecycle.headers)
-    return pipeline
 
 
 def _authenticator(settings: Settings, identities: Identities) -> Authenticator:
@@ -340,14 +332,22 @@ def _console_url(listen: ListenSettings) -> str:
     return f"{scheme}://{'{host}' if host in ANY_HOST else host}:{port}/"
 
 
-def _identities(settings: Settings, root: RootKeys, directory: Directory) -> Identities:
+def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
+    settings, root = parts.settings, parts.root_keys
     entries = [UserEntry(ROOT, root.access_key, root.secret_key.reveal(), is_root=True)]
     entries += [
         UserEntry(user.name, user.access_key, user.secret_key.reveal())
         for user in settings.access.users
     ]
+    fixed = Identities(entries)
+    directory = Directory(
+        parts.control,
+        Sealer(bytes.fromhex(root.store_key.reveal()), os.urandom),
+        jitter=random.Random(),  # noqa: S311 - spreads retries
+        now=parts.clock.now,
+        fixed_account=fixed.account_named,
+        fixed_secret=fixed.fixed_secret,
+    )
     identities = Identities(entries, directory)
-    directory.fixed_account = identities.account_named
-    directory.fixed_secret = identities.fixed_secret
     identities.sessions = Sessions(directory.sealer, directory, identities.caller_of)
-    return identities
+    return directory, identities

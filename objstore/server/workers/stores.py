@@ -65,6 +65,7 @@ async def open_worker_stores(
         rings=await read_rings(control),
         root_keys=assignment.root_keys,
         directories=directories,
+        lease=None,
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -91,10 +92,13 @@ class Application:
             authenticator=Steps(authenticator, "authenticate", self.notes),
             clock=Clock(self.at),
             observer=self.log,
+            read_strips_slashes=AsyncMock(return_value=False),
         )
         self.pipeline = Pipeline(
             edge,
+            ensure_current=AsyncMock(),
             handlers=handlers,
+            extra_headers=AsyncMock(side_effect=lambda *_: []),
             find_version=None,
             find_encryption=None,
             hash_pool=self.pool,

@@ -58,7 +58,14 @@ class Place:
     def __init__(self, control):
         sealer = Sealer(b"k" * 32, random.Random(1).randbytes)
         self.control = control
-        self.directory = Directory(control, sealer, jitter=random.Random(1))
+        self.directory = Directory(
+            control,
+            sealer,
+            jitter=random.Random(1),
+            now=lambda: 0,
+            fixed_account={}.get,
+            fixed_secret={}.get,
+        )
         sessions = Sessions(sealer, self.directory, lambda _: ACCOUNT)
         simulation = SimulationActions(self.directory, None, lambda _: None, None)
         self.actions = {

@@ -48,7 +48,7 @@ async def _collect(world):
     while await collector.work() is JobState.BUSY:
         pass
     world.clock.at = Instant(world.clock.at + 10_000)
-    await TrashPurger(world.drives, world.clock, retention_s=5).work()
+    await TrashPurger(world.drives, world.clock, retention_s=5, trusted_now=world.clock.now).work()
 
 
 async def _upload(world, bucket, *parts):
@@ -134,7 +134,9 @@ def test_running_download_survives_the_delete(run):
         await world.delete(bucket, KEY)
         world.clock.at = Instant(world.clock.at + 1)
         await collector_of(world).work()
-        await TrashPurger(world.drives, world.clock, retention_s=60).work()
+        await TrashPurger(
+            world.drives, world.clock, retention_s=60, trusted_now=world.clock.now
+        ).work()
         read += [bytes(piece) async for piece in stream]
         assert b"".join(read) == BIG
 
@@ -333,7 +335,7 @@ def test_purger_passes_over_drives_that_are_offline(run):
         world.clock.at = Instant(world.clock.at + 1)
         await collector_of(world).work()
         drives = [OfflineDrive(DriveId("lost"), "no mount"), *world.drives]
-        purger = TrashPurger(drives, world.clock, retention_s=10)
+        purger = TrashPurger(drives, world.clock, retention_s=10, trusted_now=world.clock.now)
         world.clock.at = Instant(world.clock.at + 10_000)
         assert await purger.work() is JobState.IDLE
         assert len(world.drives[0]._trash) == 3
@@ -353,7 +355,7 @@ def test_purger_looks_again_in_time(monkeypatch, retention_s, pause_s):
         pauses.append(seconds)
 
     monkeypatch.setattr(Job, "pause", sleep)
-    anyio.run(TrashPurger([], None, retention_s=retention_s).wait_for_work)
+    anyio.run(TrashPurger([], None, retention_s=retention_s, trusted_now=None).wait_for_work)
     assert sum(pauses) == pytest.approx(pause_s)
 
 
@@ -369,7 +371,11 @@ def test_full_drive_gives_up_its_trash_between_two_runs(monkeypatch, usage, is_p
     """Small objects write no shard, so nothing else would free the space for them."""
     monkeypatch.setattr(Job, "pause", AsyncMock())
     drive = Mock(usage=AsyncMock(return_value=usage), purge_trash=AsyncMock())
-    anyio.run(TrashPurger([drive], Mock(now=lambda: 60_000), retention_s=3600).wait_for_work)
+    anyio.run(
+        TrashPurger(
+            [drive], Mock(now=lambda: 60_000), retention_s=3600, trusted_now=None
+        ).wait_for_work
+    )
     assert drive.purge_trash.call_args == (call(55_000) if is_purged else None)
 
 

@@ -12,12 +12,7 @@ from objstore.jobs.repair import MoveGuard, Repairer
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partition_of
 from objstore.metadata.state_machine.commands import PutVersion, RaiseFence
-from objstore.model.errors import (
-    CorruptRecord,
-    NoSuchKey,
-    OperationAborted,
-    QuorumNotReached,
-)
+from objstore.model.errors import CorruptRecord, NoSuchKey, OperationAborted, QuorumNotReached
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import Scheme, Versioning
@@ -47,6 +42,7 @@ KEY = ObjectKey(b"m")
 def sweeper_of(world, *, catalog=None, guard=None, directories=(), ring=(), **settings):
     homes = world.store._homes
     settings = {"age_s": 86_400.0, "every_s": 3_600.0, "slice_rows": 3, **settings}
+    settings = {"trusted_now": world.clock.now, "is_coordinator": lambda: True} | settings
     return Sweeper(
         catalog or world.plain_catalog,
         Places(

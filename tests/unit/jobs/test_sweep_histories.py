@@ -65,7 +65,14 @@ class History:
             Places({drive.drive_id: drive for drive in world.drives}, homes, world.plain_control),
             world.ids,
             world.clock,
-            settings=SweepSettings(age_s=86_400.0, every_s=1.0, references_max=3, slice_rows=2),
+            settings=SweepSettings(
+                age_s=86_400.0,
+                every_s=1.0,
+                references_max=3,
+                slice_rows=2,
+                trusted_now=world.clock.now,
+                is_coordinator=lambda: True,
+            ),
             guard=self.repairer.guard,
         )
 

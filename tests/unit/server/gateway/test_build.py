@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from objstore.clock import SystemClock
+from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
@@ -30,6 +31,7 @@ def test_bucket_change_is_visible_to_another_gateway(tmp_path) -> None:
             parts = GatewayParts(
                 settings=build_settings({"dirs": (Path("d"),)}),
                 control=control,
+                ensure_current=serving_check(control, None),
                 catalog=SqlCatalog([store]),
                 data=None,
                 ids=Ids(os.urandom),
