@@ -71,10 +71,11 @@ def cli_page() -> str:
         "## Common options",
         _table("Option", shared),
     ]
+    described: dict[str, str] = {}
     for top in (name for names in SECTIONS.values() for name in names.split()):
         for name, command in visible.items():
             if name.split()[0] == top:
-                blocks += _section(name, command, shared)
+                blocks += _section(name, command, shared, described)
     blocks += [
         "## Former names",
         "These names from earlier releases still work, and so does `policy attach|detach USER POLICY`.",
@@ -88,7 +89,9 @@ def _context(command: click.Command) -> click.Context:
     return click.Context(command, **cli.context_settings)
 
 
-def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[str]:
+def _section(
+    name: str, command: click.Command, shared: list[str], described: dict[str, str]
+) -> Iterator[str]:
     yield f"{'###' if ' ' in name else '##'} {name}"
     if name in _SERVERS:
         summary = command.get_short_help_str(_SUMMARY_WIDTH)
@@ -102,13 +105,24 @@ def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[s
     if isinstance(command, click.Group):
         yield from (_prose(text) for text in paragraphs if not text.startswith("\b"))
         return
-    usage = " ".join(command.collect_usage_pieces(_context(command)))
+    arguments = command.collect_usage_pieces(_context(command))[1:]
     rows = _option_rows(command)
-    asks = " [--yes]" if "--yes" in rows else ""
-    yield f"`{_PROGRAM} {name} {usage}{asks}`"
-    yield from (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
-    if own := [row for row in rows.values() if row not in shared]:
-        yield _table("Option", own)
+    if arguments := arguments + ["[--yes]"] * ("--yes" in rows):
+        yield f"Arguments: `{' '.join(arguments)}`"
+    blocks = (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
+    yield from (block for block in blocks if block != f"```\n{_PROGRAM} {name}\n```")
+    yield from _options(name, {f: row for f, row in rows.items() if row not in shared}, described)
+
+
+def _options(name: str, rows: dict[str, str], described: dict[str, str]) -> Iterator[str]:
+    """Yield a table of new options, and links for the others. `described` maps a row to its first command."""
+    flags: dict[str, list[str]] = {}
+    for flag, row in rows.items():
+        flags.setdefault(described.setdefault(row, name), []).append(flag)
+    if new := flags.pop(name, None):
+        yield _table("Option", [rows[flag] for flag in new])
+    for other, same in flags.items():
+        yield f"As in [`{other}`](#{other.replace(' ', '-')}): `{'`, `'.join(same)}`."
 
 
 def _option_rows(command: click.Command) -> dict[str, str]:

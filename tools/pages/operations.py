@@ -37,6 +37,7 @@ def operations_page() -> str:
         "",
         f"This page lists all {len(model)} operations of the S3 API and their status in objstore.",
         "`make docs` generates it from the table that routes requests. See also [S3 features](s3-features.md).",
+        "An operation's policy action is `s3:` and its name, unless another follows in parentheses.",
         "",
         "| Status | Operations | Meaning |",
         "|---|---|---|",
@@ -44,13 +45,13 @@ def operations_page() -> str:
         "",
         "## S3 API",
         "",
-        *_table(model),
+        *_lists(model),
         "",
         "## Other operations",
         "",
         "These are browser requests, operations of the S3 Control API, and objstore's own extensions.",
         "",
-        *_table(others),
+        *_lists(others),
     ]
     return "\n".join(lines) + "\n"
 
@@ -68,9 +69,13 @@ def _status(operation: Operation) -> str:
     return DEFAULT_ONLY if has_no_effect else SUPPORTED
 
 
-def _table(operations: Iterable[Operation]) -> list[str]:
-    rows = sorted(f"| {row.name} | {_status(row)} | `{row.action}` |" for row in operations)
-    return ["| Operation | Status | Policy action |", "|---|---|---|", *rows]
+def _lists(operations: Iterable[Operation]) -> list[str]:
+    """Return the operations by status. The policy action is named only where it differs from the operation."""
+    names: dict[str, list[str]] = {status: [] for status in _MEANINGS}
+    for row in sorted(operations, key=lambda row: row.name):
+        action = "" if row.action == f"s3:{row.name}" else f" (`{row.action}`)"
+        names[_status(row)].append(f"- {row.name}{action}")
+    return ["\n\n".join(f"### {key}\n\n" + "\n".join(rows) for key, rows in names.items() if rows)]
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ variables, see [Migrating from MinIO](migrating-from-minio.md).
 
 Each setting has a TOML key, an environment variable and usually a flag. Flags override variables, and variables override the
 file (`--config FILE` or `OBJSTORE_CONFIG`). An unknown name is an error, and so is a number outside its range. No number may be
-negative. Each setting says whether the nodes of a cluster [must agree on it](cluster.md#settings).
+negative.
 
 | Type | Format |
 |---|---|
@@ -28,7 +28,7 @@ negative. Each setting says whether the nodes of a cluster [must agree on it](cl
 | Duration | seconds, or with a unit: `250ms`, `30s`, `1.5h`, `1h30m`, `7d` |
 | List | a TOML list, a comma-separated variable, or a repeated flag |
 
-In a cluster, a setting may differ between nodes unless its entry says otherwise.
+In a cluster, a setting may differ between nodes unless its entry says that they [must agree](cluster.md#settings).
 
 Whitespace and quotes around a value are removed, but a quoted secret is an error. No shell expands values, so a directory name
 with braces, `$`, `*` or quotes is accepted only if it exists. The file must be UTF-8, or UTF-16 with a byte order mark.
@@ -67,13 +67,15 @@ def _entry(row: SettingRow) -> str:
     lines.append(f"- Type: {kind}. Default: {_default(row)}.")
     if limits := _limits(row):
         lines.append(f"- Range: {limits}.")
-    if row.scope is not Scope.PER_NODE:
+    if row.scope is Scope.SHARED:
+        lines.append("- All nodes must agree.")
+    elif row.scope is not Scope.PER_NODE:
         lines.append(f"- In a cluster: {row.scope.value}.")
     if names:
         lines.append(f"- Set with: {', '.join(names)}.")
     if row.renamed:
         former = ", ".join(f"`{name}`" for name in (row.name, row.env, row.flag) if name)
-        lines.append(f"- Former names, which still work: {former}.")
+        lines.append(f"- Aliases: {former}.")
     if row.danger:
         lines.append(f"- Caution: {row.danger}")
     return "\n".join([*lines, ""])
