@@ -132,6 +132,9 @@ def test_mc_with_workers(tmp_path):
         assert mc("find app/box --tags keep=yes").split() == ["app/box/tagged"]
         assert mc("find app/box --metadata X-Amz-Meta-Color=red").split() == ["app/box/tagged"]
         assert "Objects count: 2" in mc("stat app/box")
+        assert "restart" not in mc("admin config set s compression extensions=.log")
+        mc("admin config reset app compression", fails=True)
+        assert "enable=on allow_encryption=off" in mc("admin config get s compression")
 
         mc(
             f"admin user svcacct add s app --access-key reader --secret-key {SECRET} --policy read.json"

@@ -9,7 +9,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.model.features import SUPPORTED_LEVEL
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.clients.compression import BODIES
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release
 from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.tiers import extended
@@ -111,6 +112,37 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         cluster.start(2, new)
         cluster.wait_ready(2)
         tag(s3[2], s3[0], "returned")
+        wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "equal replicas")
+
+
+@pytest.mark.extended
+def test_nothing_is_compressed_while_a_node_could_not_read_it(tmp_path):
+    require("etcd")
+    release, option = extract_release(tmp_path / "release", "901fdc7c"), ("--compression=on",)
+    with MixedCluster(tmp_path) as cluster:
+
+        def saved_by_uploads():
+            for key, body in BODIES.items():
+                cluster.client(0, attempts=8).put_object(Bucket=BUCKET, Key=key, Body=body)
+                assert (
+                    cluster.client(2, attempts=8).get_object(Bucket=BUCKET, Key=key)["Body"].read()
+                    == body
+                )
+            return cluster.admin(0, f"compression/savings?bucket={BUCKET}")["saved_bytes"]
+
+        for node in cluster.nodes:
+            cluster.start(node, *((release,) if node == 2 else (CURRENT, option)))
+        for node in cluster.nodes:
+            cluster.wait_ready(node)
+        cluster.client(0, attempts=8).create_bucket(Bucket=BUCKET)
+        assert saved_by_uploads() == 0
+        for words in (("set", "on", BUCKET), ("set", "on", "--default"), ("start", BUCKET)):
+            assert (
+                "older version"
+                in cluster.run(CURRENT, "compression", *words, "--url", cluster.url(0)).stderr
+            )
+        cluster.restart(2, CURRENT, option)
+        wait_until(saved_by_uploads, "compression after the last upgrade")
         wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "equal replicas")
 
 

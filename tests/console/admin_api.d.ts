@@ -50,6 +50,14 @@ declare namespace Api {
   type BucketAccessQuery = {
     bucket: string;
   };
+  type BucketCompression = {
+    bucket: string;
+    is_enabled: boolean;
+    allows_encrypted: boolean;
+    is_inherited: boolean;
+    size_bytes: number;
+    job: CompressionProgress | null;
+  };
   type BucketSnapshot = {
     id: string;
     name: string;
@@ -120,6 +128,39 @@ declare namespace Api {
     drives: Array<Drive>;
     ring: RingShape;
     released: Array<Drive>;
+  };
+  type CompressedBucket = {
+    bucket: string;
+  };
+  type CompressionChange = {
+    bucket: string;
+    mode: "inherit" | "off" | "on";
+    allows_encrypted?: boolean;
+  };
+  type CompressionDefault = {
+    mode: "off" | "on";
+    allows_encrypted?: boolean;
+  };
+  type CompressionPage = {
+    after?: string;
+  };
+  type CompressionProgress = {
+    is_running: boolean;
+    examined_bytes: number;
+    saved_bytes: number;
+    skipped: number;
+    failed: number;
+    last_failure: string;
+    obstacle: string;
+  };
+  type CompressionSavings = {
+    versions: number;
+    size_bytes: number;
+    saved_bytes: number;
+    is_exact: boolean;
+    predicted_bytes: number | null;
+    unreadable: number;
+    next: string;
   };
   type DeletedKey = {
     key: string;
@@ -861,6 +902,12 @@ declare namespace Api {
     homes: Array<Array<number>>;
     slots: Array<string>;
   };
+  type SavingsRequest = {
+    bucket: string;
+    predicts?: boolean;
+    is_exact?: boolean;
+    token?: string;
+  };
   type ScrubCommand = {
     action: "cancel" | "pause" | "resume" | "start";
     bucket?: string;
@@ -966,6 +1013,14 @@ declare namespace Api {
   };
   type SnapshotSchedules = {
     schedules: Array<SnapshotSchedule>;
+  };
+  type StoreCompression = {
+    is_enabled: boolean;
+    allows_encrypted: boolean;
+    is_fixed: boolean;
+    is_supported: boolean;
+    buckets: Array<string>;
+    next: string;
   };
   type SubjectLimit = {
     kind: "account" | "bucket" | "ldap-user" | "oidc-user" | "role" | "user";

@@ -33,6 +33,7 @@ PLACES = (
     "settings/BUCKET?tab=snapshots",
     "imports",
     "load",
+    "compression",
     "snapshots",
     "settings/BUCKET?tab=restore",
 )

@@ -19,8 +19,9 @@ from objstore.model.changes import FROM_END
 from objstore.model.charges import SourceAddress
 from objstore.model.encryption import Encryption, EncryptionMode, WrappedKey
 from objstore.model.names import NULL_VERSION
-from objstore.model.objects import PartRun, PartsBody, Versioning
+from objstore.model.objects import InlineBody, PartRun, PartsBody, Versioning
 from objstore.model.restore_window import RETIRED
+from objstore.model.stored_form import Compression
 from objstore.service.snapshots.registry import view_of
 from tests.cost.filled_store import HOT, LONG_METADATA, PARTITION, FilledStore, key
 from tests.cost.meter import Meter
@@ -200,6 +201,7 @@ def _write_objects(store: FilledStore, kit) -> None:
         kit.delete_version(*target.values()),
         kit.make(c.PutVersion, version=encrypted),
         _rewrap(kit, encrypted.key, None),
+        _compress(kit, encrypted.key),
         kit.make(c.MergeVersion, version=merged),
         repeated,
         repeated,
@@ -214,6 +216,17 @@ def _write_objects(store: FilledStore, kit) -> None:
     for copied in (kit.version(key("unchanged", 4)), kit.version(b"renamed")):
         address = SourceAddress(NULL_VERSION)
         _each(store, kit.make(c.RestoreVersion, version=copied, source=address))
+
+
+def _compress(kit, name):
+    fields = {"version_id": NULL_VERSION, "upload_id": None, "part": 0, "fingerprint": b""}
+    return kit.make(
+        c.CompressInline,
+        key=name,
+        body=InlineBody(b"x"),
+        compression=Compression(1, 1, 1, 0),
+        **fields,
+    )
 
 
 def _rewrap(kit, name, upload_id):

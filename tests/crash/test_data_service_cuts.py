@@ -47,6 +47,7 @@ PROBES = (
 def full_size(tuned):
     """Return the tuning with short job intervals, and without the small layout, which the samples do not have."""
     names = ("lifecycle.LifecycleJob", "transitions.TransitionJob", "rewrap.RewrapJob")
+    names += ("compress.CompressionJob",)
     jobs = {f"objstore.jobs.{name}.interval_s": 0.1 for name in names}
     return {name: value for name, value in tuned.items() if name not in SMALL} | jobs
 
@@ -79,7 +80,9 @@ class Session:
         step(self)
         acknowledged = self.record.stat().st_size
         state = {path: self.probe(path) for path in PROBES}
-        assert step is Session.rewrap or state != self.steps[-1].state, step.__name__
+        assert step in {Session.rewrap, Session.compress} or state != self.steps[-1].state, (
+            step.__name__
+        )
         self.steps.append(Step(step.__name__, begun, acknowledged, state))
 
     def faults(self, seen, moment):
@@ -123,9 +126,22 @@ class Session:
         wait_until(lambda: self._admin("GET", "master-keys")["rewrap"]["ended"], "the rewrap job")
         assert self._admin("GET", "master-keys")["rewrap"]["rewrapped"] == 3
 
-    def _admin(self, method, path, body=b""):
+    def compress(self):
+        def ended():
+            job = self._admin("GET", "compression/bucket", query=(("bucket", "empty"),))["job"]
+            return not job["is_running"] and job
+
+        self._admin(
+            "PUT",
+            "compression/bucket",
+            b'{"bucket": "empty", "mode": "on", "allows_encrypted": true}',
+        )
+        self._admin("POST", "compression/job", b'{"bucket": "empty"}')
+        assert wait_until(ended, "the compression job")["saved_bytes"] > len(SECRET) * 19_000
+
+    def _admin(self, method, path, body=b"", query=()):
         call = RawCall(
-            method, f"/_/api/v1/{path}", (), (("content-type", "application/json"),), body
+            method, f"/_/api/v1/{path}", query, (("content-type", "application/json"),), body
         )
         answer = self.raw.send(self.raw.signed(call))
         assert answer.status == 200, answer
@@ -177,6 +193,7 @@ STEPS = (
     Session.put_encrypted_extent,
     Session.upload_encrypted_parts,
     Session.rewrap,
+    Session.compress,
     Session.create_locked_bucket,
     Session.set_default_retention,
     Session.put_locked,

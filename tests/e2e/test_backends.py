@@ -29,6 +29,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
+from tests.kit.clients.compression import check_compression
 from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
 from tests.kit.clients.minio_metrics import scrape as scrape_minio
 from tests.kit.clients.notifications import check_notifications
@@ -60,6 +61,7 @@ COORDINATOR_JOBS = {
     "growth-sampler",
     "data-ring",
     "rewrap",
+    "compression",
     "restore",
     "restore-window",
     "inventory",
@@ -202,6 +204,7 @@ def test_backend(backend, workers, code):
         check_change_feed(store)
         check_restore(store)
         check_links(store)
+        check_compression(store)
         check_website(store)
         check_rate_limits(store)
         check_reports([scatter(store.client(node, attempts=5)) for node in store.nodes])

@@ -30,18 +30,21 @@ import xxhash
 from objstore.admin.errors import ConsoleError
 from objstore.admin.replication_verify import decode_position
 from objstore.api.minio import encryption, remote_targets
+from objstore.api.minio.configuration import changed_setting
+from objstore.api.minio.request import AdminError
 from objstore.api.scrapes import verify_token
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.cli.admin.warehouse_files import split_yaml
 from objstore.cli.errors import RequestError
 from objstore.cluster.etcd.stored_state import decode_state as decode_etcd_state
+from objstore.compression.frames import FRAME_BYTES, decompress_whole
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.iam import ldap_filters
-from objstore.iam.errors import ValidationError
+from objstore.iam.errors import QueryRefusal, ValidationError
 from objstore.iceberg import documents as iceberg_documents
 from objstore.iceberg import names as iceberg_names
 from objstore.iceberg import routes as iceberg_routes
@@ -57,7 +60,11 @@ from objstore.importer.iam_export import read_export
 from objstore.importer.iam_policies import converted as converted_policy
 from objstore.importer.listing import parse_page
 from objstore.importer.minio import s2, xlmeta
-from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.configuration import (
+    bucket_documents,
+    server_warnings,
+    stored_compression,
+)
 from objstore.importer.minio.drives import parse_format
 from objstore.importer.minio.encryption import ObjectKey, unseal
 from objstore.importer.minio.highwayhash import bitrot_hash
@@ -90,6 +97,7 @@ from objstore.model.limits import (
 )
 from objstore.model.names import is_version_id
 from objstore.model.startup import StartupError
+from objstore.model.stored_form import Compression, CompressionSetting
 from objstore.outbound import mqtt_packets
 from objstore.outbound.errors import OutboundError, ProxyError
 from objstore.outbound.proxy import proxy_for
@@ -875,12 +883,29 @@ def fuzz_minio_system_files(data: bytes) -> None:
     stored = {_text(path): content}
     files = SimpleNamespace(secrets=_MINIO_SECRETS, read=stored.get, paths=lambda _: iter(stored))
     server_warnings(files)
+    stored_compression(files)
     with suppress(ItemError):
         bucket_documents(files, "locked")
     with suppress(ItemError):
         export = read_identities(files)
         for policy in (export.policies.get("deny"), *(a.limit for a in export.svcaccts.values())):
             converted_policy(policy or {})
+
+
+def fuzz_compressed_body(data: bytes) -> None:
+    """Two bytes of original length, a frame and its index. The index gets a correct checksum, so that it is parsed."""
+    size, stored = int.from_bytes(data[:2]), data[2:]
+    for body in (stored, stored[:-4] + len(stored[:-4]).to_bytes(4)):
+        compression = Compression(1, FRAME_BYTES, len(body), xxhash.xxh3_64_intdigest(body[-4:]))
+        with suppress(UnreadableData):
+            assert len(decompress_whole(body, compression, size)) == size
+
+
+def fuzz_minio_config(data: bytes) -> None:
+    """A line of `mc admin config set`."""
+    with suppress(AdminError, QueryRefusal):
+        setting = changed_setting(CompressionSetting(), _text(data))
+        assert b"allow_encryption" in data or not setting.allows_encrypted
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -162,6 +162,7 @@ def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
         )  # A backup would wait for every disk of the machine.
         patch.setattr("objstore.integrity.scrub.throttle.pause_after", lambda *_, **__: 0.0)
         patch.setattr("objstore.cli.scrub._POLL_S", 0.01)
+        patch.setattr("objstore.jobs.compress.CompressionJob.interval_s", 0.05)
         if "OBJSTORE_MODEL_SEQUENCES" not in os.environ:
             import_product()  # A module that was imported later would keep the overrides.
             tune(few_partitions(_PARTITIONS), patch.setattr)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
+from tests.kit.contents import noise
 from tests.model.client import ROOT, USER, Client, Response
 from tests.model.clock import SECOND, now_ms
 from tests.model.entry_points import DELETES, UPLOADS, Delete, Upload
@@ -129,9 +130,10 @@ class Machine(RuleBasedStateMachine):
         require(response.ok, SAME_RULES, f"PUT ?{subresource} {document} returns {response}")
 
     def new_object(self, key: str, size: int, **attributes: Any) -> Version:
-        """Return an object whose content is unique in the store."""
+        """Return an object whose content is unique in the store. Its last quarter can be compressed."""
         self._writes += 1
-        body = f"{self.bucket.name} write {self._writes} ".encode().ljust(size, b".")
+        name = f"{self.bucket.name} write {self._writes} ".encode()
+        body = (name + noise(size * 3 // 4 - len(name))).ljust(size, b".")
         return Version(key, body, **attributes)
 
     def upload(

@@ -133,6 +133,8 @@ class Store:
             storage=StorageSettings(
                 dirs=tuple(self.home / f"{port}-{n}" for n in range(self.shape.directories)),
                 inline_limit_bytes=INLINE_BYTES,
+                compression="on",
+                compress_encrypted=True,
                 reserve_bytes=0,
                 scrub_interval_s=0,
             ),

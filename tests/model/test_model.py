@@ -10,6 +10,7 @@ from tests.model.campaign import open_campaign
 from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
+from tests.model.rules.compression import Compression
 from tests.model.rules.damage import Damage
 from tests.model.rules.encryption import Encryption
 from tests.model.rules.healing import Healing, has_choice_of_code
@@ -38,6 +39,7 @@ REQUESTS = [
     Lifecycle,
     Limits,
     RateLimits,
+    Compression,
     Rename,
     Policies,
     Encryption,

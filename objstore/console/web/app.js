@@ -44,6 +44,7 @@ const PAGES = {
   imports: () => import("./pages/imports.js"),
   tables: () => import("./pages/tables.js"),
   metrics: () => import("./pages/metrics.js"),
+  compression: () => import("./pages/compression.js"),
   load: () => import("./pages/load.js"),
   transfers: () => import("./pages/transfers.js"),
 };
@@ -75,6 +76,7 @@ const MENU = {
   ],
   protection: [
     { page: "snapshots", icon: "camera", text: "nav.snapshots" },
+    { page: "compression", icon: "archive", text: "nav.compression", action: "objstore:GetCompression" },
     { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
   ],
   maintenance: [
@@ -165,6 +167,14 @@ function Entry({ page, icon, text, ofSeveral = text, also = [], here }) {
 /** @type {Promise<unknown> | undefined} */
 let pageStyles;
 
+/** @param {string} name */
+function loadStyle(name) {
+  return new Promise((onload, onerror) => {
+    const href = new URL(`./style/${name}.css`, import.meta.url).href;
+    document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }));
+  });
+}
+
 /**
  * Load a page's module. Every page but the first also needs the remaining texts and styles.
  *
@@ -172,10 +182,7 @@ let pageStyles;
  */
 async function loadPage(name) {
   if (name === "buckets") return PAGES[name]();
-  pageStyles ??= new Promise((onload, onerror) => {
-    const href = new URL("./style/pages.css", import.meta.url).href;
-    document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }));
-  });
+  pageStyles ??= Promise.all(["objects", "pages"].map(loadStyle));
   const [module] = await Promise.all([PAGES[name](), pageStyles, loadPageTexts()]);
   return module;
 }

@@ -19,7 +19,7 @@ from objstore.metadata.sqlite.row_verifier import OBJECT_TABLES
 from objstore.metadata.sqlite.superseded import DISMISSED, former_name
 from objstore.model.errors import CorruptRecord, NotFound, ObjstoreError
 from objstore.model.names import ObjectKey, PartitionId, VersionId
-from objstore.model.objects import BucketRecord, Extent, ExtentBody
+from objstore.model.objects import BucketRecord, Extent
 from objstore.model.restore_window import KEPT, RETIRED, object_key_of
 from objstore.rpc.method import SizedMethod
 from objstore.service.lost_data import NEW, mark_key
@@ -211,4 +211,4 @@ async def _look_up(
         version = (await parts.catalog.find(bucket, key, version_id)).version
     except NotFound:
         return None
-    return version.body.extent if version and isinstance(version.body, ExtentBody) else None
+    return version.body.extent if version else None

@@ -44,7 +44,7 @@ READING = [
     *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
     *("snapshot schedule list box", "snapshot restore box first --dry-run"),
     *("ldap list", "ldap test", "policy show readonly"),
-    *("limit list", "top", "job throttle"),
+    *("limit list", "top", "job throttle", "compression status --predict"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
@@ -59,7 +59,7 @@ EXIT_CODES = {
     "replication verify": 2,
 }
 CHANGING = {
-    *("limit set", "limit remove"),
+    *("limit set", "limit remove", "compression set", "compression start", "compression cancel"),
     *("warehouse add", "warehouse remove"),
     *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
     *("bucket remove", "key add", "key remove", "master-key add", "master-key protect"),
