@@ -66,6 +66,17 @@ class _OpaqueEtagError(Exception):
     """A body does not match an ETag that need not be its MD5 digest."""
 
 
+class _PartChecks(NamedTuple):
+    """How the parts of an upload are verified."""
+
+    must_match_etag: bool
+    """The MD5 digests of the parts must add up to the source's ETag."""
+    computes_md5: bool
+    """The importer computes these digests, because the destination's part ETags are not digests."""
+    trailer: ChecksumAlgorithm | None
+    """The checksum that is sent after each part."""
+
+
 class _SentPart(NamedTuple):
     etag: str
     md5: bytes
@@ -253,18 +264,12 @@ class Transfer:
         headers, attributes = await self._retry(partial(self._headers, version, described))
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
         target = self._bucket, version.key
-        algorithm, announced = _upload_checksum(described)
+        _, announced = _upload_checksum(described)
         # The merge headers permit a retention that has ended.
         create = partial(self._client.create_upload, *target, headers | merge | announced)
         upload, created = await self._retry(create)
-        is_checked = count > 0 and self._is_md5(described)
-        is_required = is_checked and not _may_be_opaque(version, described)
-        # If the destination's part ETags must add up to the source's ETag, a digest from here adds nothing.
-        # Object lock demands one all the same.
-        hashes = is_checked and not _has_md5_etag(created)
-        has_trailer = announced or hashes or not is_required or self._destination.is_locked
-        trailer = algorithm if has_trailer else None
-        send = partial(self._part, version, upload, hashes=hashes, trailer=trailer)
+        checks = self._part_checks(version, count, described, created)
+        send = partial(self._part, version, upload, checks)
         self._journal.add_upload(*target, upload)
         waiting, parts = iter(pieces), dict[int, _SentPart]()
 
@@ -278,7 +283,7 @@ class Transfer:
             sent = [parts[piece.number] for piece in pieces]
             computed = f"{_md5(b''.join(one.md5 for one in sent)).hexdigest()}-{count}"
             is_whole = sum(one.size for one in sent) == version.size
-            if not is_whole or (is_required and computed != version.etag):
+            if not is_whole or (checks.must_match_etag and computed != version.etag):
                 raise ItemError(DAMAGED if self._reads_drives else _MISMATCH)  # noqa: TRY301 - the upload must be aborted
             if _LOCK[0] not in headers:
                 await self._guard.require_no_default(is_cached=False)
@@ -298,23 +303,34 @@ class Transfer:
             self._report.add_unverified(self._bucket, version.key, version.source_id)
         return response.headers["etag"].strip('"'), attributes
 
+    def _part_checks(
+        self, version: Version, count: int, described: Mapping[str, str], created: Mapping[str, str]
+    ) -> _PartChecks:
+        """Choose the checks from the headers of the source's version and of the destination's new upload."""
+        algorithm, announced = _upload_checksum(described)
+        if count <= 0 or not self._is_md5(described):
+            return _PartChecks(must_match_etag=False, computes_md5=False, trailer=algorithm)
+        must_match = not _may_be_opaque(version, described)
+        if not _has_md5_etag(created):
+            return _PartChecks(must_match, computes_md5=True, trailer=algorithm)
+        # Matching ETags verify the whole transfer. Only object lock or the version's own checksum then needs a trailer.
+        if must_match and not (announced or self._destination.is_locked):
+            return _PartChecks(must_match, computes_md5=False, trailer=None)
+        return _PartChecks(must_match, computes_md5=False, trailer=algorithm)
+
     async def _part(
-        self,
-        version: Version,
-        upload: str,
-        piece: Piece,
-        *,
-        hashes: bool,
-        trailer: ChecksumAlgorithm | None,
+        self, version: Version, upload: str, checks: _PartChecks, piece: Piece
     ) -> _SentPart:
-        digest = _md5(b"")
+        digest, trailer = _md5(b""), checks.trailer
         async with self._source.open(version, piece) as content:
-            body = Stream(self._chunks(content, digest if hashes else None), content.size)
+            body = Stream(
+                self._chunks(content, digest if checks.computes_md5 else None), content.size
+            )
             body, headers, value = _with_trailer(body, trailer) if trailer else (body, {}, str)
             etag = await self._client.upload_part(
                 self._bucket, version.key, upload, piece.number, body, headers
             )
-        md5 = digest.digest() if hashes else bytes.fromhex(etag.strip('"'))
+        md5 = digest.digest() if checks.computes_md5 else bytes.fromhex(etag.strip('"'))
         checksum = tag(f"Checksum{trailer.name}", value()) if trailer else ""
         return _SentPart(etag, md5, content.size, checksum)
 
