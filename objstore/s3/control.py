@@ -50,7 +50,6 @@ CONTROL_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:UntagResource",
         Access.OWNER,
         parameters="tagKeys",
-        success_status=204,
         handler="untag_resource",
     ),
 )

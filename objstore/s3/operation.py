@@ -105,8 +105,6 @@ class Operation(Struct, frozen=True, kw_only=True):
     needs_checksum: bool = False
     """The body must come with Content-MD5 or a checksum (s3 rule 3.1.2)."""
     success_status: int = 200
-    late_errors: bool = False
-    """The response may start before the outcome is known. An error is then sent in the body of a 200."""
     is_signed_in_form: bool = False
     """The signature is in the body, so the request's headers alone are anonymous (s3 rule 2.6.3)."""
     names_region: bool = False
@@ -179,8 +177,7 @@ def row(  # noqa: PLR0913 - the columns of a table
     body: BodyKind = BodyKind.NONE,
     body_bytes_max: int = BODY_XML_BYTES_MAX,
     needs_checksum: bool = False,
-    success_status: int = 200,
-    late_errors: bool = False,
+    success_status: int | None = None,
     is_signed_in_form: bool = False,
     names_region: bool = False,
     superseded_by: str | None = None,
@@ -191,7 +188,7 @@ def row(  # noqa: PLR0913 - the columns of a table
     """Build a row from a request line in S3's own notation.
 
     `GET /B?analytics&{id}`: level (`/`, `/B` or `/B/K`), then sub-resources; `{name}` is a required
-    parameter and `name=value` a required value.
+    parameter and `name=value` a required value. By default, a DELETE succeeds with 204 and any other method with 200.
     """
     method, _, target = line.partition(" ")
     path, _, query = target.partition("?")
@@ -215,8 +212,7 @@ def row(  # noqa: PLR0913 - the columns of a table
         body=body,
         body_bytes_max=body_bytes_max if body in _BODIES_READ_WHOLE else 0,
         needs_checksum=needs_checksum,
-        success_status=success_status,
-        late_errors=late_errors,
+        success_status=success_status or (204 if method == "DELETE" else 200),
         is_signed_in_form=is_signed_in_form,
         names_region=names_region,
         superseded_by=superseded_by,

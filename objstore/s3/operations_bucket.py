@@ -5,6 +5,7 @@ An unimplemented operation needs a row too: without one, `DELETE /B?lifecycle` w
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from objstore.model.limits import CORS_XML_BYTES_MAX, DELETE_XML_BYTES_MAX
@@ -17,9 +18,12 @@ ACCOUNT = Access.ACCOUNT
 LIST = Access.LIST
 READ = Access.READ
 WRITE = Access.WRITE
-OWNER = Access.OWNER
 XML = BodyKind.XML
 TEXT = BodyKind.TEXT
+
+_owner = partial(row, access=Access.OWNER)
+_owner_put = partial(row, access=Access.OWNER, body=XML, needs_checksum=True)
+"""A row for an operation with which the owner stores an XML document that must have a checksum."""
 
 _WITH_LOCK: Final = ("x-amz-bucket-object-lock-enabled",)
 _WITH_NEW_BUCKET: Final = (
@@ -32,14 +36,7 @@ _WITH_NEW_BUCKET: Final = (
 """The additional permissions for options of CreateBucket (s3 rule 6.3.10)."""
 
 BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
-    row(
-        "DeleteBucket",
-        "DELETE /B",
-        "s3:DeleteBucket",
-        OWNER,
-        success_status=204,
-        handler="delete_bucket",
-    ),
+    _owner("DeleteBucket", "DELETE /B", "s3:DeleteBucket", handler="delete_bucket"),
     row(
         "ListObjects",
         "GET /B",
@@ -66,69 +63,44 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         handler="create_bucket",
         further=_WITH_NEW_BUCKET,
     ),
-    row("GetBucketAbac", "GET /B?abac", "s3:GetBucketAbac", OWNER),
-    row("PutBucketAbac", "PUT /B?abac", "s3:PutBucketAbac", OWNER, body=XML),
-    row(
-        "GetBucketAccelerateConfiguration",
-        "GET /B?accelerate",
-        "s3:GetAccelerateConfiguration",
-        OWNER,
+    _owner("GetBucketAbac", "GET /B?abac", "s3:GetBucketAbac"),
+    _owner("PutBucketAbac", "PUT /B?abac", "s3:PutBucketAbac", body=XML),
+    _owner(
+        "GetBucketAccelerateConfiguration", "GET /B?accelerate", "s3:GetAccelerateConfiguration"
     ),
-    row(
+    _owner(
         "PutBucketAccelerateConfiguration",
         "PUT /B?accelerate",
         "s3:PutAccelerateConfiguration",
-        OWNER,
         body=XML,
     ),
-    row("GetBucketAcl", "GET /B?acl", "s3:GetBucketAcl", OWNER, handler="get_bucket_acl"),
-    row(
-        "PutBucketAcl",
-        "PUT /B?acl",
-        "s3:PutBucketAcl",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-        handler="put_bucket_acl",
-    ),
-    row(
+    _owner("GetBucketAcl", "GET /B?acl", "s3:GetBucketAcl", handler="get_bucket_acl"),
+    _owner_put("PutBucketAcl", "PUT /B?acl", "s3:PutBucketAcl", handler="put_bucket_acl"),
+    _owner(
         "DeleteBucketAnalyticsConfiguration",
         "DELETE /B?analytics&{id}",
         "s3:PutAnalyticsConfiguration",
-        OWNER,
-        success_status=204,
     ),
-    row(
-        "GetBucketAnalyticsConfiguration",
-        "GET /B?analytics&{id}",
-        "s3:GetAnalyticsConfiguration",
-        OWNER,
+    _owner(
+        "GetBucketAnalyticsConfiguration", "GET /B?analytics&{id}", "s3:GetAnalyticsConfiguration"
     ),
-    row(
+    _owner(
         "ListBucketAnalyticsConfigurations",
         "GET /B?analytics",
         "s3:GetAnalyticsConfiguration",
-        OWNER,
         parameters="continuation-token",
     ),
-    row(
+    _owner(
         "PutBucketAnalyticsConfiguration",
         "PUT /B?analytics&{id}",
         "s3:PutAnalyticsConfiguration",
-        OWNER,
         body=XML,
         success_status=204,
     ),
-    row("DeleteBucketCors", "DELETE /B?cors", "s3:PutBucketCORS", OWNER, success_status=204),
-    row("GetBucketCors", "GET /B?cors", "s3:GetBucketCORS", OWNER),
-    row(
-        "PutBucketCors",
-        "PUT /B?cors",
-        "s3:PutBucketCORS",
-        OWNER,
-        body=XML,
-        body_bytes_max=CORS_XML_BYTES_MAX,
-        needs_checksum=True,
+    _owner("DeleteBucketCors", "DELETE /B?cors", "s3:PutBucketCORS"),
+    _owner("GetBucketCors", "GET /B?cors", "s3:GetBucketCORS"),
+    _owner_put(
+        "PutBucketCors", "PUT /B?cors", "s3:PutBucketCORS", body_bytes_max=CORS_XML_BYTES_MAX
     ),
     row(
         "DeleteObjects",
@@ -142,111 +114,69 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         needs_checksum=True,
         handler="delete_objects",
     ),
-    row(
-        "DeleteBucketEncryption",
-        "DELETE /B?encryption",
-        "s3:PutEncryptionConfiguration",
-        OWNER,
-        success_status=204,
-    ),
-    row("GetBucketEncryption", "GET /B?encryption", "s3:GetEncryptionConfiguration", OWNER),
-    row(
-        "PutBucketEncryption",
-        "PUT /B?encryption",
-        "s3:PutEncryptionConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
-    row(
+    _owner("DeleteBucketEncryption", "DELETE /B?encryption", "s3:PutEncryptionConfiguration"),
+    _owner("GetBucketEncryption", "GET /B?encryption", "s3:GetEncryptionConfiguration"),
+    _owner_put("PutBucketEncryption", "PUT /B?encryption", "s3:PutEncryptionConfiguration"),
+    _owner(
         "DeleteBucketIntelligentTieringConfiguration",
         "DELETE /B?intelligent-tiering&{id}",
         "s3:PutIntelligentTieringConfiguration",
-        OWNER,
-        success_status=204,
     ),
-    row(
+    _owner(
         "GetBucketIntelligentTieringConfiguration",
         "GET /B?intelligent-tiering&{id}",
         "s3:GetIntelligentTieringConfiguration",
-        OWNER,
     ),
-    row(
+    _owner(
         "ListBucketIntelligentTieringConfigurations",
         "GET /B?intelligent-tiering",
         "s3:GetIntelligentTieringConfiguration",
-        OWNER,
         parameters="continuation-token",
     ),
-    row(
+    _owner(
         "PutBucketIntelligentTieringConfiguration",
         "PUT /B?intelligent-tiering&{id}",
         "s3:PutIntelligentTieringConfiguration",
-        OWNER,
         body=XML,
         success_status=204,
     ),
-    row(
+    _owner(
         "DeleteBucketInventoryConfiguration",
         "DELETE /B?inventory&{id}",
         "s3:PutInventoryConfiguration",
-        OWNER,
-        success_status=204,
     ),
-    row(
-        "GetBucketInventoryConfiguration",
-        "GET /B?inventory&{id}",
-        "s3:GetInventoryConfiguration",
-        OWNER,
+    _owner(
+        "GetBucketInventoryConfiguration", "GET /B?inventory&{id}", "s3:GetInventoryConfiguration"
     ),
-    row(
+    _owner(
         "ListBucketInventoryConfigurations",
         "GET /B?inventory",
         "s3:GetInventoryConfiguration",
-        OWNER,
         parameters="continuation-token",
     ),
-    row(
+    _owner(
         "PutBucketInventoryConfiguration",
         "PUT /B?inventory&{id}",
         "s3:PutInventoryConfiguration",
-        OWNER,
         body=XML,
         success_status=204,
     ),
-    row(
-        "DeleteBucketLifecycle",
-        "DELETE /B?lifecycle",
-        "s3:PutLifecycleConfiguration",
-        OWNER,
-        success_status=204,
-    ),
-    row(
+    _owner("DeleteBucketLifecycle", "DELETE /B?lifecycle", "s3:PutLifecycleConfiguration"),
+    _owner(
         "GetBucketLifecycle",
         "GET /B?lifecycle",
         "s3:GetLifecycleConfiguration",
-        OWNER,
         superseded_by="GetBucketLifecycleConfiguration",
     ),
-    row(
-        "GetBucketLifecycleConfiguration", "GET /B?lifecycle", "s3:GetLifecycleConfiguration", OWNER
-    ),
-    row(
+    _owner("GetBucketLifecycleConfiguration", "GET /B?lifecycle", "s3:GetLifecycleConfiguration"),
+    _owner_put(
         "PutBucketLifecycle",
         "PUT /B?lifecycle",
         "s3:PutLifecycleConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
         superseded_by="PutBucketLifecycleConfiguration",
     ),
-    row(
-        "PutBucketLifecycleConfiguration",
-        "PUT /B?lifecycle",
-        "s3:PutLifecycleConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
+    _owner_put(
+        "PutBucketLifecycleConfiguration", "PUT /B?lifecycle", "s3:PutLifecycleConfiguration"
     ),
     row(
         "ListObjectsV2",
@@ -264,262 +194,152 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         READ,
         handler="get_bucket_location",
     ),
-    row("GetBucketLogging", "GET /B?logging", "s3:GetBucketLogging", OWNER),
-    row(
-        "PutBucketLogging",
-        "PUT /B?logging",
-        "s3:PutBucketLogging",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
-    row(
+    _owner("GetBucketLogging", "GET /B?logging", "s3:GetBucketLogging"),
+    _owner_put("PutBucketLogging", "PUT /B?logging", "s3:PutBucketLogging"),
+    _owner_put(
         "UpdateBucketMetadataAnnotationTableConfiguration",
         "PUT /B?metadataAnnotationTable",
         "s3:UpdateBucketMetadataAnnotationTableConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
     ),
-    row(
+    _owner(
         "DeleteBucketMetadataConfiguration",
         "DELETE /B?metadataConfiguration",
         "s3:DeleteBucketMetadataTableConfiguration",
-        OWNER,
-        success_status=204,
     ),
-    row(
+    _owner(
         "GetBucketMetadataConfiguration",
         "GET /B?metadataConfiguration",
         "s3:GetBucketMetadataTableConfiguration",
-        OWNER,
     ),
-    row(
+    _owner_put(
         "CreateBucketMetadataConfiguration",
         "POST /B?metadataConfiguration",
         "s3:CreateBucketMetadataTableConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
     ),
-    row(
+    _owner_put(
         "UpdateBucketMetadataInventoryTableConfiguration",
         "PUT /B?metadataInventoryTable",
         "s3:UpdateBucketMetadataInventoryTableConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
     ),
-    row(
+    _owner_put(
         "UpdateBucketMetadataJournalTableConfiguration",
         "PUT /B?metadataJournalTable",
         "s3:UpdateBucketMetadataJournalTableConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
     ),
-    row(
+    _owner(
         "DeleteBucketMetadataTableConfiguration",
         "DELETE /B?metadataTable",
         "s3:DeleteBucketMetadataTableConfiguration",
-        OWNER,
-        success_status=204,
     ),
-    row(
+    _owner(
         "GetBucketMetadataTableConfiguration",
         "GET /B?metadataTable",
         "s3:GetBucketMetadataTableConfiguration",
-        OWNER,
     ),
-    row(
+    _owner_put(
         "CreateBucketMetadataTableConfiguration",
         "POST /B?metadataTable",
         "s3:CreateBucketMetadataTableConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
     ),
-    row(
-        "DeleteBucketMetricsConfiguration",
-        "DELETE /B?metrics&{id}",
-        "s3:PutMetricsConfiguration",
-        OWNER,
-        success_status=204,
+    _owner(
+        "DeleteBucketMetricsConfiguration", "DELETE /B?metrics&{id}", "s3:PutMetricsConfiguration"
     ),
-    row(
-        "GetBucketMetricsConfiguration", "GET /B?metrics&{id}", "s3:GetMetricsConfiguration", OWNER
-    ),
-    row(
+    _owner("GetBucketMetricsConfiguration", "GET /B?metrics&{id}", "s3:GetMetricsConfiguration"),
+    _owner(
         "ListBucketMetricsConfigurations",
         "GET /B?metrics",
         "s3:GetMetricsConfiguration",
-        OWNER,
         parameters="continuation-token",
     ),
-    row(
+    _owner(
         "PutBucketMetricsConfiguration",
         "PUT /B?metrics&{id}",
         "s3:PutMetricsConfiguration",
-        OWNER,
         body=XML,
         success_status=204,
     ),
-    row(
+    _owner(
         "GetBucketNotification",
         "GET /B?notification",
         "s3:GetBucketNotification",
-        OWNER,
         superseded_by="GetBucketNotificationConfiguration",
     ),
-    row(
-        "GetBucketNotificationConfiguration",
-        "GET /B?notification",
-        "s3:GetBucketNotification",
-        OWNER,
-    ),
-    row(
+    _owner("GetBucketNotificationConfiguration", "GET /B?notification", "s3:GetBucketNotification"),
+    _owner_put(
         "PutBucketNotification",
         "PUT /B?notification",
         "s3:PutBucketNotification",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
         superseded_by="PutBucketNotificationConfiguration",
     ),
-    row(
+    _owner(
         "PutBucketNotificationConfiguration",
         "PUT /B?notification",
         "s3:PutBucketNotification",
-        OWNER,
         body=XML,
     ),
-    row(
-        "GetObjectLockConfiguration",
-        "GET /B?object-lock",
-        "s3:GetBucketObjectLockConfiguration",
-        OWNER,
+    _owner(
+        "GetObjectLockConfiguration", "GET /B?object-lock", "s3:GetBucketObjectLockConfiguration"
     ),
-    row(
-        "PutObjectLockConfiguration",
-        "PUT /B?object-lock",
-        "s3:PutBucketObjectLockConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
+    _owner_put(
+        "PutObjectLockConfiguration", "PUT /B?object-lock", "s3:PutBucketObjectLockConfiguration"
     ),
-    row(
+    _owner(
         "DeleteBucketOwnershipControls",
         "DELETE /B?ownershipControls",
         "s3:PutBucketOwnershipControls",
-        OWNER,
-        success_status=204,
     ),
-    row(
-        "GetBucketOwnershipControls",
-        "GET /B?ownershipControls",
-        "s3:GetBucketOwnershipControls",
-        OWNER,
+    _owner(
+        "GetBucketOwnershipControls", "GET /B?ownershipControls", "s3:GetBucketOwnershipControls"
     ),
-    row(
-        "PutBucketOwnershipControls",
-        "PUT /B?ownershipControls",
-        "s3:PutBucketOwnershipControls",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
+    _owner_put(
+        "PutBucketOwnershipControls", "PUT /B?ownershipControls", "s3:PutBucketOwnershipControls"
     ),
-    row(
+    _owner(
         "DeleteBucketPolicy",
         "DELETE /B?policy",
         "s3:DeleteBucketPolicy",
-        OWNER,
-        success_status=204,
         handler="delete_bucket_policy",
     ),
-    row(
-        "GetBucketPolicy", "GET /B?policy", "s3:GetBucketPolicy", OWNER, handler="get_bucket_policy"
-    ),
-    row(
+    _owner("GetBucketPolicy", "GET /B?policy", "s3:GetBucketPolicy", handler="get_bucket_policy"),
+    _owner(
         "PutBucketPolicy",
         "PUT /B?policy",
         "s3:PutBucketPolicy",
-        OWNER,
         body=TEXT,
         needs_checksum=True,
         success_status=204,
         handler="put_bucket_policy",
     ),
-    row(
+    _owner(
         "GetBucketPolicyStatus",
         "GET /B?policyStatus",
         "s3:GetBucketPolicyStatus",
-        OWNER,
         handler="get_bucket_policy_status",
     ),
-    row(
-        "DeletePublicAccessBlock",
-        "DELETE /B?publicAccessBlock",
-        "s3:PutBucketPublicAccessBlock",
-        OWNER,
-        success_status=204,
+    _owner(
+        "DeletePublicAccessBlock", "DELETE /B?publicAccessBlock", "s3:PutBucketPublicAccessBlock"
     ),
-    row("GetPublicAccessBlock", "GET /B?publicAccessBlock", "s3:GetBucketPublicAccessBlock", OWNER),
-    row(
-        "PutPublicAccessBlock",
-        "PUT /B?publicAccessBlock",
-        "s3:PutBucketPublicAccessBlock",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
-    row(
-        "DeleteBucketReplication",
-        "DELETE /B?replication",
-        "s3:PutReplicationConfiguration",
-        OWNER,
-        success_status=204,
-    ),
-    row("GetBucketReplication", "GET /B?replication", "s3:GetReplicationConfiguration", OWNER),
-    row(
-        "PutBucketReplication",
-        "PUT /B?replication",
-        "s3:PutReplicationConfiguration",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
-    row("GetBucketRequestPayment", "GET /B?requestPayment", "s3:GetBucketRequestPayment", OWNER),
-    row(
-        "PutBucketRequestPayment",
-        "PUT /B?requestPayment",
-        "s3:PutBucketRequestPayment",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
+    _owner("GetPublicAccessBlock", "GET /B?publicAccessBlock", "s3:GetBucketPublicAccessBlock"),
+    _owner_put("PutPublicAccessBlock", "PUT /B?publicAccessBlock", "s3:PutBucketPublicAccessBlock"),
+    _owner("DeleteBucketReplication", "DELETE /B?replication", "s3:PutReplicationConfiguration"),
+    _owner("GetBucketReplication", "GET /B?replication", "s3:GetReplicationConfiguration"),
+    _owner_put("PutBucketReplication", "PUT /B?replication", "s3:PutReplicationConfiguration"),
+    _owner("GetBucketRequestPayment", "GET /B?requestPayment", "s3:GetBucketRequestPayment"),
+    _owner_put("PutBucketRequestPayment", "PUT /B?requestPayment", "s3:PutBucketRequestPayment"),
     row("CreateSession", "GET /B?session", "s3express:CreateSession", READ),
-    row(
+    _owner(
         "DeleteBucketTagging",
         "DELETE /B?tagging",
         "s3:PutBucketTagging",
-        OWNER,
-        success_status=204,
         handler="delete_bucket_tagging",
     ),
-    row(
-        "GetBucketTagging",
-        "GET /B?tagging",
-        "s3:GetBucketTagging",
-        OWNER,
-        handler="get_bucket_tagging",
+    _owner(
+        "GetBucketTagging", "GET /B?tagging", "s3:GetBucketTagging", handler="get_bucket_tagging"
     ),
-    row(
+    _owner_put(
         "PutBucketTagging",
         "PUT /B?tagging",
         "s3:PutBucketTagging",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
         success_status=204,
         handler="put_bucket_tagging",
     ),
@@ -532,20 +352,16 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         names_region=True,
         handler="list_multipart_uploads",
     ),
-    row(
+    _owner(
         "GetBucketVersioning",
         "GET /B?versioning",
         "s3:GetBucketVersioning",
-        OWNER,
         handler="get_bucket_versioning",
     ),
-    row(
+    _owner_put(
         "PutBucketVersioning",
         "PUT /B?versioning",
         "s3:PutBucketVersioning",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
         handler="put_bucket_versioning",
     ),
     row(
@@ -557,20 +373,7 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         names_region=True,
         handler="list_object_versions",
     ),
-    row(
-        "DeleteBucketWebsite",
-        "DELETE /B?website",
-        "s3:DeleteBucketWebsite",
-        OWNER,
-        success_status=204,
-    ),
-    row("GetBucketWebsite", "GET /B?website", "s3:GetBucketWebsite", OWNER),
-    row(
-        "PutBucketWebsite",
-        "PUT /B?website",
-        "s3:PutBucketWebsite",
-        OWNER,
-        body=XML,
-        needs_checksum=True,
-    ),
+    _owner("DeleteBucketWebsite", "DELETE /B?website", "s3:DeleteBucketWebsite"),
+    _owner("GetBucketWebsite", "GET /B?website", "s3:GetBucketWebsite"),
+    _owner_put("PutBucketWebsite", "PUT /B?website", "s3:PutBucketWebsite"),
 )

@@ -51,7 +51,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "DELETE /B/K?{uploadId}",
         "s3:AbortMultipartUpload",
         WRITE,
-        success_status=204,
         handler="abort_multipart_upload",
     ),
     row(
@@ -62,7 +61,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         version_action="s3:DeleteObjectVersion",
         further=(BYPASS, Further("s3:ReplicateDelete", MERGE_HEADERS)),
         parameters="versionId",
-        success_status=204,
         handler="delete_object",
     ),
     row(
@@ -98,7 +96,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         WRITE,
         body=XML,
         body_bytes_max=COMPLETE_XML_BYTES_MAX,
-        late_errors=True,
         further=(_IF_MATCH, _MERGE),
         handler="complete_multipart_upload",
     ),
@@ -110,7 +107,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         further=(*WITH_NEW_OBJECT, _IF_MATCH),
         of_source=_READ,
         headers=("x-amz-copy-source",),
-        late_errors=True,
         handler="copy_object",
     ),
     row(
@@ -137,7 +133,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         WRITE,
         of_source=_READ,
         headers=("x-amz-copy-source",),
-        late_errors=True,
         handler="upload_part_copy",
     ),
     row(
@@ -166,7 +161,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:DeleteObjectAnnotation",
         WRITE,
         parameters="versionId",
-        success_status=204,
     ),
     row(
         "GetObjectAnnotation",
@@ -275,7 +269,6 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         WRITE,
         version_action="s3:DeleteObjectVersionTagging",
         parameters="versionId",
-        success_status=204,
         handler="delete_object_tagging",
     ),
     row(

@@ -105,7 +105,6 @@ _DELETE_SNAPSHOT: Final = row(
     "s3:DeleteBucketSnapshot",
     Access.OWNER,
     headers=(SNAPSHOT_VERSION,),
-    success_status=204,
     handler="delete_bucket_snapshot",
     decode=lambda request, _: selected_snapshot(_requested(request)),
     encode=lambda *_: Reply(204, []),

@@ -181,15 +181,6 @@ def test_reads_and_deletes_take_no_body() -> None:
     )
 
 
-def test_late_errors_are_where_the_work_takes_minutes() -> None:
-    """Only these three may start their answer before they know how it ends (s3 rule 4.11.7)."""
-    assert {row.name for row in OPERATIONS if row.late_errors} == {
-        "CompleteMultipartUpload",
-        "CopyObject",
-        "UploadPartCopy",
-    }
-
-
 def test_configuration_belongs_to_the_owner() -> None:
     """A policy, an ACL or a lifecycle that anybody could write would give the bucket away."""
     for operation in OPERATIONS:
