@@ -15,8 +15,9 @@ from itertools import count
 from pathlib import Path
 from time import perf_counter
 
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
+from objstore.metadata.stores import CatalogStore
 from objstore.model.limits import PART_BYTES_MIN, PARTS_MAX
 from objstore.model.objects import Versioning
 from tests.kit.catalogues.commands import CommandKit, bucket_record

@@ -26,8 +26,8 @@ from objstore.model.instant import Instant
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId, DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
-from objstore.replication import DataStore
 from objstore.replication.scheme import Schemes
+from objstore.replication.store import DataStore
 from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 
 BLOCKS = (1 * MIB, 4 * MIB, 8 * MIB, 16 * MIB)

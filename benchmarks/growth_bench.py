@@ -57,8 +57,9 @@ from objstore.cli.bench.request import Request, Script
 from objstore.cli.bench.signer import Signer
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.stores import CatalogStore
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import BucketRecord, Upload

@@ -22,8 +22,9 @@ from pathlib import Path
 from time import perf_counter
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.stores import CatalogStore
 from objstore.model.objects import BucketRecord
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry

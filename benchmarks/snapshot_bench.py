@@ -28,8 +28,9 @@ from benchmarks.listing_bench import fill, place_of
 from benchmarks.sdk_load import ACCESS_KEY, SECRET_KEY
 from benchmarks.sdk_servers import Shape, cpu_s, isolate_network, start_objstore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.stores import CatalogStore
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.testing import S3Server

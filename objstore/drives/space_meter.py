@@ -20,7 +20,7 @@ import msgspec
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.metadata import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.observability.metrics import Gauge
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method

@@ -19,7 +19,6 @@ class CatalogStats(Struct):
     refused: int = 0
     slow_downs: int = 0
     """Commands turned away because the queue was full."""
-    apply_s: float = 0.0
     commit_s: float = 0.0
     """Time in COMMIT: writing the WAL and its fsync."""
     checkpoints: int = 0
@@ -30,10 +29,9 @@ class CatalogStats(Struct):
     commit_times: Histogram = field(default_factory=lambda: Histogram(SYNC_BOUNDS_S))
     """Seconds of one COMMIT, which is one fsync."""
 
-    def count_batch(self, commands_count: int, *, apply_s: float, commit_s: float) -> None:
+    def count_batch(self, commands_count: int, *, commit_s: float) -> None:
         self.batches += 1
         self.commands += commands_count
-        self.apply_s += apply_s
         self.commit_s += commit_s
         self.batch_sizes.observe(commands_count)
         self.commit_times.observe(commit_s)

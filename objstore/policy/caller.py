@@ -156,17 +156,8 @@ def user_caller(
     """Build the `Caller` for an IAM user. The account ID and canonical ID in `identity` are those of the user's account."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:user{path}{identity.name}"
-    principal = Principal(
-        account=identity.canonical_id,
-        names={
-            EVERYONE: Reach.EVERYONE,
-            f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
-            identity.canonical_id: Reach.ACCOUNT,
-            arn: Reach.ITSELF,
-            user_id: Reach.ITSELF,
-        },
-        has_boundary=boundary is not None,
-    )
+    names = {arn: Reach.ITSELF, user_id: Reach.ITSELF}
+    principal = _account_member(identity, names, boundary)
     return Caller(
         identity=identity,
         principal=principal,
@@ -192,19 +183,13 @@ def role_caller(
     role, _, session = identity.name.partition("/")
     arn = f"arn:aws:sts::{account}:assumed-role/{identity.name}"
     role_arn = f"arn:aws:iam::{account}:role{path}{role}"
-    principal = Principal(
-        account=identity.canonical_id,
-        names={
-            EVERYONE: Reach.EVERYONE,
-            f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
-            identity.canonical_id: Reach.ACCOUNT,
-            role_arn: Reach.EVERYONE,
-            role_id: Reach.EVERYONE,
-            arn: Reach.ITSELF,
-            f"{role_id}:{session}": Reach.ITSELF,
-        },
-        has_boundary=boundary is not None,
-    )
+    names = {
+        role_arn: Reach.EVERYONE,
+        role_id: Reach.EVERYONE,
+        arn: Reach.ITSELF,
+        f"{role_id}:{session}": Reach.ITSELF,
+    }
+    principal = _account_member(identity, names, boundary)
     facts = _facts("AssumedRole", role_arn, account, f"{role_id}:{session}", {})
     return Caller(
         identity=identity,
@@ -228,20 +213,24 @@ def ldap_caller(
     """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`. `username` has one value."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:ldap-user/{username[0]}"
-    principal = Principal(
-        account=identity.canonical_id,
-        names={
-            EVERYONE: Reach.EVERYONE,
-            f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
-            identity.canonical_id: Reach.ACCOUNT,
-            arn: Reach.PARENT,
-        },
-    )
+    names = {arn: Reach.PARENT}
+    principal = _account_member(identity, names, None)
     facts = _facts("AssumedRole", arn, account, user_id, {"ldap:user": dn})
     facts |= {"aws:username": username, "ldap:username": username, "ldap:groups": groups}
     tenant = f"{account}/ldap-user/{username[0]}"
     return Caller(
         identity=identity, principal=principal, facts=facts, policies=policies, tenant=tenant
+    )
+
+
+def _account_member(
+    identity: Identity, names: dict[str, Reach], boundary: Policy | None
+) -> Principal:
+    """Return a principal that policies can refer to by `names` or by its account."""
+    root = f"arn:aws:iam::{identity.account_id}:root"
+    shared = {EVERYONE: Reach.EVERYONE, root: Reach.ACCOUNT, identity.canonical_id: Reach.ACCOUNT}
+    return Principal(
+        account=identity.canonical_id, names=shared | names, has_boundary=boundary is not None
     )
 
 

@@ -434,7 +434,7 @@ class ReplicaStore:
             self.full_since = None
             if more:
                 seconds = perf_counter() - started
-                self.stats.count_batch(len(self._results), apply_s=0.0, commit_s=seconds)
+                self.stats.count_batch(len(self._results), commit_s=seconds)
             self._flush()
 
     def _wait_for_space(self) -> None:

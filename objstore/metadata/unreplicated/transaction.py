@@ -58,7 +58,6 @@ class Transactor:
         self._appliers: dict[PartitionId, Applier] = {}
         self._unwritten: list[tuple[Applier, list[Command]]] = []
         self._results: Sequence[Answer | None] = ()
-        self._apply_s = 0.0
 
     def run(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
         """Apply and commit a batch, and return each command's result. Raises `apsw.Error` if the outcome is unknown."""
@@ -95,7 +94,6 @@ class Transactor:
 
         Raises `SplitBatchError` if a row is invalid, and `apsw.Error` if the file or its drive fails.
         """
-        started = perf_counter()
         unwritten, self._unwritten = self._unwritten, []
         try:
             with self._full_errors:
@@ -111,7 +109,6 @@ class Transactor:
             # One SQL statement writes the rows of several commands, so the faulty one is known only in a batch of one.
             known = [_bug(error)] if len(self._results) == 1 else _without_results(self._results)
             raise SplitBatchError(known) from error
-        self._apply_s += perf_counter() - started
 
     def commit(self) -> None:
         """Commit the open transaction. Any thread may call this.
@@ -127,9 +124,7 @@ class Transactor:
         except apsw.Error:
             self._appliers.clear()
             raise
-        self._stats.count_batch(
-            len(self._results), apply_s=self._apply_s, commit_s=perf_counter() - started
-        )
+        self._stats.count_batch(len(self._results), commit_s=perf_counter() - started)
 
     def abandon(self) -> None:
         """Roll back the open transaction, if any. Raises `apsw.Error` if the rollback fails."""
@@ -161,7 +156,6 @@ class Transactor:
     def _attempt(
         self, batch: Sequence[tuple[PartitionId, Command]], results: list[Answer | None]
     ) -> None:
-        started = perf_counter()
         entries: dict[PartitionId, dict[int, Command]] = {}
         for position, (partition, command) in enumerate(batch):
             if results[position] is None:
@@ -170,7 +164,6 @@ class Transactor:
         self._connection.execute("BEGIN IMMEDIATE")
         for partition, entry in entries.items():
             self._apply(partition, entry, results)
-        self._apply_s = perf_counter() - started
 
     def _apply(
         self, partition: PartitionId, entry: dict[int, Command], results: list[Answer | None]

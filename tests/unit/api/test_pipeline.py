@@ -14,7 +14,8 @@ from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.api.spool import SpoolFile
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
+from objstore.metadata.stores import CatalogStore
 from objstore.model.cors import CorsRule
 from objstore.model.errors import InvariantError, QuorumNotReached, StorageFull
 from objstore.model.instant import Instant

@@ -16,13 +16,14 @@ from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFul
 from objstore.model.limits import KIB
 from objstore.model.objects import MARK, REDUCED_MARK, Extent, Scheme
 from objstore.placement import Member, sort_members
-from objstore.replication import DataStore, WriteTimes
+from objstore.replication.block_writer import WriteTimes
 from objstore.replication.body_reader import PieceReader, pieces_of
 from objstore.replication.data_rings import DataRings
 from objstore.replication.layouts import choose_layout, coded_ring
 from objstore.replication.linking import can_link
 from objstore.replication.locations import located
 from objstore.replication.scheme import schemes_of
+from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall

@@ -9,7 +9,8 @@ import pytest
 from objstore.model.instant import Instant
 from objstore.model.limits import KIB
 from objstore.model.names import DataId, DriveId
-from objstore.replication import DataStore, WriteTimes
+from objstore.replication.block_writer import WriteTimes
+from objstore.replication.store import DataStore
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing
 

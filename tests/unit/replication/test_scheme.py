@@ -6,8 +6,12 @@ import pytest
 
 from objstore.model.errors import InvariantError
 from objstore.model.objects import Scheme
-from objstore.replication import scheme_for
-from objstore.replication.scheme import scheme_for_nodes, scheme_of_reduced, scheme_of_small
+from objstore.replication.scheme import (
+    scheme_for,
+    scheme_for_nodes,
+    scheme_of_reduced,
+    scheme_of_small,
+)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import KIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme
-from objstore.replication import DataStore
+from objstore.replication.store import DataStore
 from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 from tests.kit.fakes.plain_ring import PlainRing
 

@@ -15,14 +15,15 @@ from objstore.api.body import RequestBody
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.encryption.key_service import KeyService
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
+from objstore.metadata.stores import CatalogStore
 from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey
 from objstore.model.objects import Conditions, Identity, Scheme, Versioning
 from objstore.model.trusted_time import TrustedTime
 from objstore.observability.metrics import Metrics
-from objstore.replication import DataStore
+from objstore.replication.store import DataStore
 from objstore.s3.checksums import BodyExpectations
 from objstore.s3.inputs import (
     BucketInput,

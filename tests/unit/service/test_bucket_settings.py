@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.jobs import bucket_recovery
-from objstore.metadata import SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.state_machine.records import SETTINGS_CODEC
 from objstore.model.errors import DriveUnavailable

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs import bucket_recovery
-from objstore.metadata import SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import BucketNotEmpty, NoSuchBucket, OperationAborted, QuotaExceeded
 from objstore.model.objects import Quota, Versioning

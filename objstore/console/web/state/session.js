@@ -74,12 +74,5 @@ export async function signOut() {
  */
 export const may = (action) => session.get()?.may?.includes(action) ?? false;
 
-/**
- * Tell whether the server has an operation of S3.
- *
- * @param {string} operation
- */
-export const canServer = (operation) => session.get()?.server.operations?.includes(operation) ?? false;
-
 /** Tell whether the server is one node of several. */
 export const isCluster = () => session.get()?.server.is_cluster ?? true;

@@ -11,11 +11,7 @@ import apsw
 import pytest
 
 from objstore.metadata.sqlite import file as catalog_file
-from objstore.metadata.sqlite.file import (
-    FORMAT_VERSION,
-    open_catalog_reader,
-    open_catalog_writer,
-)
+from objstore.metadata.sqlite.file import FORMAT_VERSION, open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.schema import generated_files
 from objstore.model.errors import UnknownFormat
 
@@ -41,7 +37,7 @@ def test_startup_does_not_import_sqlalchemy(tmp_path):
     path = tmp_path / "catalog.sqlite"
     program = (
         "import sys; from pathlib import Path;"
-        "from objstore.metadata import CatalogStore;"
+        "from objstore.metadata.stores import CatalogStore;"
         "CatalogStore(Path(sys.argv[1]), on_fatal=print);"
         "sys.exit('sqlalchemy' in sys.modules)"
     )

@@ -9,7 +9,7 @@ import apsw.ext
 import pytest
 
 from objstore.integrity.scrub import rows as scrub_rows
-from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
@@ -30,6 +30,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.state_machine.records import DueEntry
 from objstore.metadata.state_machine.tombstones import GRACE_MS
+from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.bucket_replication import Replication
 from objstore.model.bucket_settings import BucketSettings
