@@ -80,10 +80,10 @@ async def voters_and_learners(cluster):
 
 
 def test_failed_joins_leave_a_single_member_alone_and_later_ones_succeed(
-    program, tmp_path, monkeypatch
+    program, tmp_path, monkeypatch, set_timeouts
 ):
     """As a voter, either of the failing members would end the quorum. Once they work, both join at the same moment."""
-    monkeypatch.setattr(local_member, "JOIN_TIMEOUT_S", 1.0)
+    set_timeouts(etcd_join_s=1.0)
     monkeypatch.setattr(local_member, "RETRY_MAX_S", 0.5)
     monkeypatch.setattr(etcd_process, "STOP_TIMEOUT_S", 0.1)
     broken = tmp_path / "etcd"

@@ -27,6 +27,7 @@ from typing import Final, Protocol
 import aiofiles.os
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.etcd import maintenance
 from objstore.cluster.etcd.ballast import hold_ballast, release_ballast_if_full
 from objstore.cluster.etcd.client import EtcdClient
@@ -74,8 +75,6 @@ __all__ = ["KnownCluster", "LocalMember", "Reports"]
 
 _CHECK_S: Final = 5.0
 _CHECKS_PER_BALLAST: Final = 6
-JOIN_TIMEOUT_S: Final = 20.0
-"""The time that a learner gets to catch up. It doubles whenever it has not been enough, because only one can join at a time."""
 _JOIN_TIMEOUT_MAX_S: Final = 320.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
@@ -153,7 +152,7 @@ class LocalMember:
         self._credentials = proof
         self._cluster = knowledge
         self._retry_s = RETRY_MIN_S
-        self._join_timeout_s = JOIN_TIMEOUT_S
+        self._join_timeout_s = timeouts.current.etcd_join_s
         self._last_warning: object = None
         self._woken = asyncio.Event()
         self.pid = 0
