@@ -12,12 +12,10 @@ from pathlib import Path
 
 from tests.conformance.sdks.suite import all_suites
 from tests.tiers import SYSTEM_TIER
-from tools.full_run.journal import FAILED, PASSED, SKIPPED, Journal, Result, Step
+from tools.full_run.journal import FAILED, PASSED, Journal, Result, Step
 from tools.temporary_directory import temporary_directory
 
 S3_TESTS_SLICES = 16
-NOT_RUN = 2
-"""The exit code of a suite's runner if the suite is not installed."""
 
 
 def call(command: list[str], root: Path, **variables: str) -> int:
@@ -67,7 +65,7 @@ class Commands:
     name: str
     commands: dict[str, list[str]]
     is_suite: bool = True
-    """Another project's suite may be missing, and does not read the documentation."""
+    """Another project's suite needs `--suites`, and does not read the documentation."""
 
     def steps(self, journal: Journal) -> list[Step]:
         pages = "" if self.is_suite else journal.checkout.documentation
@@ -80,8 +78,6 @@ class Commands:
             print(f"test-all: {self.name}: {step.name}", flush=True)
             code = call(self.commands[step.name], journal.checkout.root)
             result = Result(FAILED, f"exit code {code}") if code else Result(PASSED)
-            if self.is_suite and code == NOT_RUN:
-                result = Result(SKIPPED, "the suite could not be run")
             journal.append([(step, result)])
 
 

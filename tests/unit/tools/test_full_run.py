@@ -99,11 +99,12 @@ def test_skipped_module_leaves_its_part_incomplete(project):
     assert project.run() == (1, "abc")
 
 
-def test_failed_command_is_not_repeated_but_one_that_could_not_run_is(project):
+def test_failed_command_is_repeated_only_on_request(project):
     project.use_commands(a="true", b="exit 1", c="exit 2")
     assert project.run("--minutes=0") == (1, "")
     assert project.run() == (1, "abc")
-    assert project.run() == (1, "c")
+    assert project.run() == (1, "")
+    assert project.run("--repeat-failed=no JDK") == (1, "bc")
 
 
 @pytest.mark.parametrize("file", ["dev.lock", "tests/test_one.py", "new.py"])
