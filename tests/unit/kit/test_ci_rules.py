@@ -143,6 +143,7 @@ def test_check_fails_for_each_missing_prerequisite_that_is_not_optional(monkeypa
         "litestream",
         "opentofu",
         "samba",
+        "arm64",
         "earlier-minios",
     }:
         needs.check()
