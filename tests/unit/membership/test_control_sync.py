@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy
 from objstore.model.errors import StorageFull, Unavailable
 from objstore.s3.errors import error_reply
@@ -68,7 +69,7 @@ def test_a_node_that_cannot_catch_up_stops_serving_and_resumes(tmp_path):
         assert "lacks changes" in cut.readiness.problems()["control"]
         for process in (cut.mirror, worker):
             with pytest.raises(Unavailable) as raised:
-                process.require_current()
+                await serving_check(process, None)()
             reply = shown(raised.value)
             assert reply.status == 503
             assert b"lacks changes" in reply.body

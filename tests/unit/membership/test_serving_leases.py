@@ -10,6 +10,7 @@ from contextlib import suppress
 import msgspec
 import pytest
 
+from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.view import Write
 from objstore.membership.control_sync import BEHIND_S
 from objstore.membership.serving_leases import LEASES
@@ -81,11 +82,11 @@ def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
         assert await change(cluster, second, b"private") < LEASE_S + 0.1
         assert await change(cluster, first, b"still private") < 0.1
         with pytest.raises(Unavailable, match="cannot confirm"):
-            await isolated.leases.lease.wait(lambda: None)
+            await serving_check(isolated.mirror, isolated.leases.lease)()
         assert "cluster status" in isolated.leases.problem()
         isolated.cut_from = set()
         await asyncio.sleep(10)
-        await isolated.leases.lease.wait(lambda: None)
+        await serving_check(isolated.mirror, isolated.leases.lease)()
         assert (isolated.values()[KEY], isolated.leases.problem()) == (b"still private", "")
 
     play(tmp_path, scenario)
