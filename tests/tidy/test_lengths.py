@@ -1,4 +1,4 @@
-"""The length limit for functions."""
+"""The length limits for functions and source files."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import ast
 from collections.abc import Iterator
 
 FUNCTION_LINES_MAX = 70
+FILE_LINES_MAX = 600
 
 
 def functions(tree: ast.AST, prefix: str = "") -> Iterator[tuple[str, int]]:
@@ -28,3 +29,16 @@ def test_no_function_is_longer_than_a_screen(sources) -> None:
         if lines > FUNCTION_LINES_MAX
     ]
     assert not long, "split these functions"
+
+
+def test_no_source_file_exceeds_the_line_limit(root, files) -> None:
+    lengths = {
+        path: (root / path).read_bytes().count(b"\n")
+        for path in files
+        if path.startswith("objstore/")
+        and path.endswith((".py", ".js", ".css", ".sql"))
+        and "/vendor/" not in path
+    }
+    assert lengths
+    long = {path: lines for path, lines in lengths.items() if lines > FILE_LINES_MAX}
+    assert not long, "split these files by job"
