@@ -19,8 +19,8 @@ from objstore.model.objects import BucketRecord
 from objstore.model.stored_form import CompressionSetting
 from objstore.observability import audit
 from objstore.policy.document import BUCKET_ARN
-from objstore.service.compression.policy import CompressionPolicy
 from objstore.service.compression.savings import Survey, Surveyor
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.registry import BucketRegistry
 
 __all__ = [
@@ -91,6 +91,8 @@ class CompressionProgress(msgspec.Struct, frozen=True):
     saved_bytes: int
     skipped: int
     """Encrypted versions that the job may not or cannot compress."""
+    shared: int
+    """Objects and parts that share their files with a bucket without compression."""
     failed: int
     last_failure: str
     obstacle: str
@@ -203,7 +205,7 @@ class CompressionApi:
                 f"Switch compression on first: `objstore-node compression set on {bucket.name}`."
             )
         await self._policy.gate.require(COMPRESSION)
-        await self._runs.start(bucket)
+        await self._runs.start(bucket, self._surveyor.clock.now())
         return await self._shown(bucket)
 
     async def _cancel(

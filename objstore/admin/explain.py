@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final, Literal, TypeAlias
 
@@ -15,8 +15,9 @@ from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
+from objstore.model.limits import PARTS_MAX
 from objstore.model.names import DriveId, ObjectKey, VersionId
-from objstore.model.objects import BucketRecord, Extent, ObjectVersion, PartsBody
+from objstore.model.objects import BucketRecord, Extent, ObjectVersion
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import block_id, located, shard_ids
 from objstore.service.registry import BucketRegistry
@@ -126,13 +127,11 @@ class Explainer:
             return [body.extent], body.extent.blocks_count
         if body.upload_id is None:
             return [], 0
-        numbers = list(islice(_part_numbers(body), _BLOCKS_SHOWN))
-        parts = await self._catalog.find_parts(bucket, version.key, body.upload_id, numbers)
+        parts = await self._catalog.list_parts(
+            bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
+        )
         extents = [part.body.extent for part in parts if part.body.extent is not None]
-        if not extents:
-            return [], 0
-        size = extents[0].block_size
-        return extents, sum(run.count * -(-run.size // size) for run in body.runs)
+        return extents[:_BLOCKS_SHOWN], sum(extent.blocks_count for extent in extents)
 
     async def _block(self, extent: Extent, number: int) -> Block:
         name = block_id(extent.data_id, extent.part, number)
@@ -166,8 +165,3 @@ class Explainer:
         except ObjstoreError:
             return "damaged"
         return "good"
-
-
-def _part_numbers(body: PartsBody) -> Iterator[int]:
-    for run in body.runs:
-        yield from range(run.first_number, run.first_number + run.count)

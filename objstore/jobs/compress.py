@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 import msgspec
@@ -15,18 +16,20 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts
+from objstore.encryption.cipher import DataKey
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.jobs.version_walk import Listed, Marker, version_page
 from objstore.model.errors import InvalidPart, ObjstoreError, StorageFull
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
-from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.objects import BucketRecord, ObjectVersion, Part
 from objstore.model.restore_window import object_key_of
 from objstore.model.stored_form import CompressionSetting
 from objstore.model.versioned import RecordCodec
 from objstore.replication.upload_margin import MarginReached
 from objstore.service.compression.rewrite import BodyCompressor
 from objstore.service.compression.savings import OBJECT_ERRORS, is_eligible
+from objstore.service.compression.sharing import UncompressedOrigins
 from objstore.service.encryption import DataKeys
 from objstore.service.reading import slices
 from objstore.service.registry import BucketRegistry, configuration_prefix
@@ -48,11 +51,14 @@ class CompressionRun(msgspec.Struct, array_like=True):
     """The progress in one bucket. After a restart, the counts lack the last few seconds."""
 
     bucket: str
+    started: Instant = Instant(0)
     after: Marker = (b"", None)
     examined_bytes: int = 0
     saved_bytes: int = 0
     skipped: int = 0
     """Encrypted versions that the job may not or cannot compress."""
+    shared: int = 0
+    """Objects and parts that share their files with a bucket without compression."""
     failed: int = 0
     last_failure: str = ""
     obstacle: str = ""
@@ -60,6 +66,7 @@ class CompressionRun(msgspec.Struct, array_like=True):
     ended: Instant = Instant(0)
 
 
+_NO_ORIGINS: Final = UncompressedOrigins(CompressionSetting(), 0)
 _RUN: Final = RecordCodec(CompressionRun, version=1)
 
 
@@ -69,9 +76,9 @@ class CompressionRuns:
     def __init__(self, control: ControlStore) -> None:
         self._control = control
 
-    async def start(self, bucket: BucketRecord) -> None:
+    async def start(self, bucket: BucketRecord, now: Instant) -> None:
         """A run that is in progress continues. Its obstacle is cleared, so that the caller sees only a current one."""
-        key, run, revision = _keys(bucket)[0], CompressionRun(bucket.name), 0
+        key, run, revision = _keys(bucket)[0], CompressionRun(bucket.name, now), 0
         for item in await self._control.list(key):
             run, revision = (
                 msgspec.structs.replace(_RUN.decode(item.value), obstacle=""),
@@ -127,6 +134,8 @@ class CompressionJob(Job):
         self._catalog, self._clock = compressor.catalog, compressor.clock
         self._run, self._key, self._revision = CompressionRun(""), "", 0
         self._saved_s = 0.0
+        self._origins = _NO_ORIGINS
+        """Kept across the retries of a run."""
 
     async def work(self) -> JobState:
         items = await self._control.list(
@@ -142,6 +151,7 @@ class CompressionJob(Job):
                 except ObjstoreError as error:
                     await self._save(str(error))
                     raise
+        self._origins = _NO_ORIGINS
         return JobState.BUSY if items else JobState.IDLE
 
     async def status(self) -> JobStatus | None:
@@ -159,12 +169,7 @@ class CompressionJob(Job):
                 setting = await self._compressor.ingest.compression.setting_of(current)
                 if not (is_enabled := setting.is_enabled):
                     break
-                await gather(
-                    [self._visit(bucket, one, setting) for one in group], cancel_on_error=False
-                )
-                run.after = group[-1][:2]
-                run.examined_bytes += sum(one.size for one in group)
-                await self._checkpoint()
+                await self._visit_group(bucket, group, setting)
             if following is None or not is_enabled:
                 await self._save()
                 obstacle = "" if is_enabled else "compression was switched off"
@@ -178,6 +183,26 @@ class CompressionJob(Job):
                 return
             run.after = following
         await self._control.delete(self._key)
+
+    async def _visit_group(
+        self, bucket: BucketRecord, group: list[Listed], setting: CompressionSetting
+    ) -> None:
+        run, policy = self._run, self._compressor.ingest.compression
+        if (self._origins.setting, self._origins.seed) != (setting, run.started):
+            origins = UncompressedOrigins(setting, run.started)
+            await origins.collect(self._catalog, self._registry, policy, self._checkpoint)
+            self._origins = origins
+        counts = run.skipped, run.shared, run.failed
+        try:
+            await gather(
+                [self._visit(bucket, one, setting) for one in group], cancel_on_error=False
+            )
+        except ObjstoreError:  # The retry counts them again.
+            run.skipped, run.shared, run.failed = counts
+            raise
+        run.after = group[-1][:2]
+        run.examined_bytes += sum(one.size for one in group)
+        await self._checkpoint()
 
     async def _visit(
         self, bucket: BucketRecord, listed: Listed, setting: CompressionSetting
@@ -203,23 +228,28 @@ class CompressionJob(Job):
     async def _compress(self, bucket: BucketRecord, version: ObjectVersion) -> None:
         key, body = await self._keys.of_version(version, None), version.body
         if body.upload_id is None:
-            saved = await self._compressor.compress(bucket, version, None, key)
-            self._run.saved_bytes += saved
+            await self._compress_body(bucket, version, None, key)
             return
         for span in slices(body, 0, version.size):
             (part,) = await self._catalog.find_parts(
                 bucket, version.key, body.upload_id, [span.number]
             )
             if part.compression is None:
-                saved = await self._compressor.compress(bucket, version, part, key)
-                self._run.saved_bytes += saved
+                await self._compress_body(bucket, version, part, key)
             await self._checkpoint()
+
+    async def _compress_body(
+        self, bucket: BucketRecord, version: ObjectVersion, part: Part | None, key: DataKey | None
+    ) -> None:
+        if self._origins.has((part or version).body.extent, is_encrypted=key is not None):
+            self._run.shared += 1
+        else:
+            saved = await self._compressor.compress(bucket, version, part, key)
+            self._run.saved_bytes += saved
 
     async def _checkpoint(self) -> None:
         if (busy_s := self._clock.monotonic_s() - self._saved_s) >= SAVE_S:
-            self._saved_s = float(
-                "inf"
-            )  # The other tasks of a group must not save at the same time.
+            self._saved_s = inf  # The other tasks of a group must not save at the same time.
             await self._save()
             await self.throttle(busy_s, 100 if self.subject else 50)
             self._saved_s = self._clock.monotonic_s()

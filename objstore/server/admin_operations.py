@@ -70,17 +70,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield _rejections(path)
     yield retire_operation(backend.drive_mark_out, backend.failure_domain)
     yield capacity_operation(store, path.gateway.registry, backend.catalog, backend.space_meter)
-    yield Operation(
-        method="GET",
-        path="explain",
-        summary="Get an object's placement: hash, partitions, drives and shard states.",
-        serve=Explainer(
-            path.gateway.registry, backend.catalog, backend.rings, backend.drives
-        ).explain,
-        request=ExplainAsked,
-        response=Explanation,
-        action="objstore:ExplainObject",
-    )
+    yield _explain(backend, path)
     failed_events = FailedEvents(backend.catalog, path.parts.ids)
     yield from TargetsApi(
         path.gateway.services.targets,
@@ -110,6 +100,19 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield load_operation(load.usage, *names)
     yield from tolerance_operations(backend.tolerance_handler())
     yield from backend.admin_operations()
+
+
+def _explain(backend: Backend, path: RequestPath) -> Operation:
+    explainer = Explainer(path.gateway.registry, backend.catalog, backend.rings, backend.drives)
+    return Operation(
+        method="GET",
+        path="explain",
+        summary="Get an object's placement: hash, partitions, drives and shard states.",
+        serve=explainer.explain,
+        request=ExplainAsked,
+        response=Explanation,
+        action="objstore:ExplainObject",
+    )
 
 
 def _compression(path: RequestPath) -> CompressionApi:

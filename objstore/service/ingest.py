@@ -30,7 +30,7 @@ from objstore.replication.body_reader import BodyReader, with_head
 from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.scheduling.ticket import CURRENT
-from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.ports import BodyDigests, BodySource, Buffer
 from objstore.tasks import shielded
 

@@ -149,6 +149,7 @@ declare namespace Api {
     examined_bytes: number;
     saved_bytes: number;
     skipped: number;
+    shared: number;
     failed: number;
     last_failure: string;
     obstacle: string;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -18,6 +19,7 @@ from objstore.model.limits import KIB, MIB
 from objstore.service import linked_copies
 from objstore.service.compression import savings
 from objstore.service.compression.rewrite import BodyCompressor
+from objstore.storage.format import decode_prefix
 from tests.http.test_shared_damage import flip_all
 from tests.kit.clients.restore import RestoreClient, counts
 from tests.kit.contents import letters, mixed, noise
@@ -97,8 +99,20 @@ def files(root):
     return {*root.glob("*/shards/*/*")}
 
 
-def space(paths):
-    return sum({one.stat().st_ino: -(-one.stat().st_size // 4096) * 4096 for one in paths}.values())
+def blocks(root):
+    """Return the space of each stored block by its origin. It counts all shards, because the last ones may still be in flight."""
+    found = {}
+    for path in files(root):
+        with suppress(FileNotFoundError):  # It was moved to the trash.
+            header = decode_prefix(data := path.read_bytes()).header
+            found[header.shard_id.name.rpartition("-")[0]] = (
+                -(-len(data) // 4096) * 4096 * header.scheme.width
+            )
+    return found
+
+
+def space(root, without=()):
+    return sum(size for name, size in blocks(root).items() if name not in without)
 
 
 @both
@@ -120,7 +134,7 @@ def test_clients_see_the_original_bytes(run, tmp_path, directories, headers):
         assert (await client.ok("GET", "parts", partNumber="2")).body == SMALL
         found = await client.savings()
         assert found["size_bytes"] == sum(map(len, expected.values())) < 2 * found["saved_bytes"]
-        assert space(files(tmp_path)) < found["size_bytes"] * 0.7
+        assert space(tmp_path) < found["size_bytes"] * 0.7
 
     run(story, directories=directories)
     assert check_store(sorted(tmp_path.glob("d?"))).is_whole
@@ -140,9 +154,9 @@ def test_no_object_takes_more_space_although_short_ones_get_more_redundancy(run,
             used = {}
             for mode in ("off", "on"):
                 await client.switch(mode, allows_encrypted=mode == "on")
-                before = files(tmp_path)
+                before = blocks(tmp_path)
                 await client.ok("PUT", mode, body, headers)
-                used[mode] = space(files(tmp_path) - before)
+                used[mode] = space(tmp_path, before)
             assert used["on"] <= used["off"], len(body)
             assert used["on"] < used["off"] or len(body) < 600 * KIB or body not in bodies
             assert (await client.ok("GET", "on")).body == body
@@ -194,7 +208,7 @@ def test_copies_renames_and_restores_keep_or_decode_the_stored_form(run, tmp_pat
         await client.ok("PUT", "text", TEXT)
         await client.ok("PUT", "small", SMALL)
         await client.upload("parts", PARTS)
-        before = space(files(tmp_path))
+        before = space(tmp_path)
         await client.copy("copy", "text")
         upload = (await client.ok("POST", "joined", uploads="")).element("UploadId")
         part = await client.ok(
@@ -216,7 +230,7 @@ def test_copies_renames_and_restores_keep_or_decode_the_stored_form(run, tmp_pat
             await client.ok(
                 "PUT", f"{key}2", b"", {"x-amz-rename-source": f"/box/{key}"}, renameObject=""
             )
-        assert space(files(tmp_path)) == before < 3 * MIB
+        assert space(tmp_path) == before < 3 * MIB
         expected = {
             "copy": TEXT,
             "joined": TEXT,
@@ -279,18 +293,18 @@ def test_the_job_changes_nothing_visible_and_keeps_shared_data_shared(
         await client.switch(allows_encrypted=True)
         before, old, predicted = (
             await visible(),
-            files(tmp_path),
+            blocks(tmp_path),
             (await client.savings(predicts="true"))["predicted_bytes"],
         )
         job = await client.compress()
         assert (job["failed"], job["skipped"], job["obstacle"]) == (0, 0, "")
         assert await visible() == before
         assert job["saved_bytes"] > await client.saved() == pytest.approx(predicted, rel=0.05)
-        new = files(tmp_path) - old
-        assert {one.stat().st_nlink for one in new} == {1 + 1, 4 + 1}, (
-            "the origin index has one more link"
+        assert len(blocks(tmp_path).keys() - old) == 2, (
+            "one block for the part, and one for all four names of the text"
         )
-        assert space(new) < space(old) / 3
+        assert max(one.stat().st_nlink for one in tmp_path.glob("*/tmp/origins/*/*")) == 1 + 4
+        assert space(tmp_path, old) < sum(old.values()) / 3
         assert (await client.compress())["saved_bytes"] == 0
         assert counts(await client.restore(at))["restored"] == 2
         await client.check_ranges("deleted", TEXT)
@@ -316,7 +330,12 @@ def test_no_key_and_nonce_encrypt_two_streams_even_if_the_compressor_changes(run
             "PUT", "/other/copy", headers=[("x-amz-copy-source", "/box/text"), *SSE.items()]
         )
         await client.switch(allows_encrypted=True)
-        await client.compress()
+        for mode in ("off", "on"):  # Neither allows compressing the other name.
+            await client.switch(mode, bucket="other")
+            assert (await client.compress())["shared"] == 1
+            assert await client.saved() < len(SMALL)
+        await client.switch(bucket="other", allows_encrypted=True)
+        assert (await client.compress())["saved_bytes"] > len(TEXT) / 2
         await client.ok("PUT", "copy", b"", {"x-amz-copy-source": "/other/copy", **SSE})
         monkeypatch.setattr(frames, "_compress", lambda data: frames.zstd.compress(data, level=2))
         assert (await client.compress())["saved_bytes"] > 0

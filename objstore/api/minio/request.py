@@ -24,7 +24,7 @@ from objstore.model.distinguished_names import is_dn
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.policy.decision import decide
-from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.identities import ROOT
 from objstore.service.registry import BucketRegistry
 from objstore.service.replication_rules import ReplicationRules

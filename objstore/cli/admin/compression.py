@@ -201,6 +201,9 @@ def _job_line(found: api.BucketCompression) -> str:
     line = f"{found.bucket}: the job {state}, and has saved {format_size(job.saved_bytes)}."
     if job.obstacle:
         line += f" It {'waits' if job.is_running else 'did not finish'}: {job.obstacle}."
+    if job.shared:
+        shared = counted(job.shared, "object or part", "objects or parts")
+        line += f" It skipped {shared} whose files a bucket without compression shares."
     if job.skipped:
         line += f" It skipped {counted(job.skipped, 'encrypted version')}."
     return line + f" {counted(job.failed, 'version')} failed, last {job.last_failure}" * bool(

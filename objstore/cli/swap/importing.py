@@ -42,7 +42,7 @@ from objstore.observability.health import Readiness
 from objstore.outbound.s3 import S3Endpoint
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
-from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.tasks import background
 
 __all__ = ["import_volumes"]

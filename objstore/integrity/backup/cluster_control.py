@@ -26,7 +26,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, with_weights
 from objstore.replication.data_rings import DataRings
-from objstore.service.compression.policy import DEFAULT_KEY as COMPRESSION
+from objstore.service.compression_policy import DEFAULT_KEY as COMPRESSION
 from objstore.service.registry import BUCKETS, configuration_prefix
 from objstore.service.targets import TARGETS
 

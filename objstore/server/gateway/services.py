@@ -34,7 +34,7 @@ from objstore.service.bucket_replication import BucketReplicationService
 from objstore.service.buckets import BucketService
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.command_pipeline import CommandPipeline
-from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService

@@ -1,1 +1,1 @@
-"""What is compressed, what that has saved, and the compression of stored objects."""
+"""What compression has saved, and the compression of stored objects."""

@@ -38,7 +38,7 @@ from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
-from objstore.service.compression.policy import CompressionPolicy
+from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.encryption import DataKeys

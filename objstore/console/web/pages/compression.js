@@ -118,6 +118,7 @@ function jobRows({ job, size_bytes: size }) {
   return [
     [t("compression.job"), [state, job.obstacle].filter(Boolean).join(": ")],
     [t("compression.skipped"), job.skipped ? formatNumber(job.skipped) : ""],
+    [t("compression.shared"), job.shared ? formatNumber(job.shared) : ""],
     [t("compression.failed"), job.failed ? `${formatNumber(job.failed)} (${job.last_failure})` : ""],
   ];
 }
