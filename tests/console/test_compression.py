@@ -24,7 +24,7 @@ def test_savings_are_predicted_and_then_reached(go, s3):
     finish(page, "compression.start")
     item.get_by_text(text("compression.ended")).wait_for()
     item.get_by_text(re.compile(r"≈ .* \(0%\)")).wait_for()
-    item.get_by_text(re.compile(r"^\d.* \(100%\)")).wait_for()
+    item.get_by_text("976 KiB (100%)", exact=True).wait_for()
     assert s3.get_object(Bucket=bucket, Key="zeros")["Body"].read() == bytes(1_000_000)
     s3.delete_object(Bucket=bucket, Key="zeros")
     s3.delete_bucket(Bucket=bucket)

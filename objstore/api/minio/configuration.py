@@ -24,7 +24,7 @@ def _arguments(line: str) -> str:
     subsystem, _, rest = line.strip().partition(" ")
     if subsystem != "compression" or "\n" in rest:
         raise AdminError(
-            501, "NotImplemented", "objstore implements `mc admin config` only for `compression`."
+            501, "NotImplemented", "`mc admin config` is not implemented, except for `compression`."
         )
     return rest
 
