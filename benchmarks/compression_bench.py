@@ -205,6 +205,7 @@ def main() -> None:
         print(
             "| Data | Object size | Stored per byte | Space | PUT | GET | 4 KiB range |\n|---|---|---|---|---|---|---|"
         )
+        totals = [0, 0]
         for size, kind in itertools.product(args.sizes.split(","), args.kinds):
             pair, figure, rounds = (
                 ([on, off], "cpu_us", 4 * args.rounds)
@@ -223,6 +224,8 @@ def main() -> None:
             ]
             cells = [f"{ratio:.2f}" for ratio in (ours / sent, ours / theirs, *ratios)]
             print(f"| {kind} | {size} | {' | '.join(cells)} |", flush=True)
+            totals = totals if kind == "random" else [totals[0] + ours, totals[1] + theirs]
+        print(f"All compressible data: {totals[0] / max(1, totals[1]):.3f} of MinIO's space.")
 
 
 if __name__ == "__main__":

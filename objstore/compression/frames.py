@@ -2,7 +2,7 @@
 
     frames | padding | index
 
-A frame has no header of ours, and one that does not shrink is stored as it is. So until a frame shrinks, the output equals the
+A frame that does not shrink is stored as it is, without a header. So until a frame shrinks, the output equals the
 input, and a body in which none does is an ordinary uncompressed one. No decision depends on the beginning of a body.
 """
 
@@ -24,12 +24,10 @@ from objstore.model.stored_form import Compression
 __all__ = [
     "FRAME_BYTES",
     "Encoder",
+    "FrameRange",
     "Padding",
     "compress_frame",
-    "decompress_frame",
     "decompress_whole",
-    "frame_lengths",
-    "index_bytes",
     "is_promising",
 ]
 
@@ -37,6 +35,7 @@ FRAME_BYTES: Final = 256 * KIB
 _FRAME_BYTES_ALLOWED: Final = range(64 * KIB, MIB + 1)
 _WINDOW_LOG_MAX: Final = 20
 _ZSTD: Final = 1
+_CHECKSUM_BYTES: Final = 8
 _ENTRY_BYTES: Final = 4
 _RECORD_BYTES: Final = 64
 """An upper bound for what `Compression` adds to a record."""
@@ -55,8 +54,8 @@ def _compress(data: Buffer) -> bytes:
     try:
         compressor = _THREAD.compressor
     except AttributeError:
-        names = zstd.CompressionParameter
-        options: dict[int, int] = {names.compression_level: 1, names.checksum_flag: 1}
+        names = zstd.CompressionParameter  # Long matches decode faster, at about the same size.
+        options: dict[int, int] = {names.compression_level: 2, names.min_match: 7}
         compressor = _THREAD.compressor = zstd.ZstdCompressor(options=options)
     return bytes(compressor.compress(data, compressor.FLUSH_FRAME))
 
@@ -70,9 +69,13 @@ def is_promising(frame: Buffer) -> bool:
 
 
 def compress_frame(frame: Buffer) -> Buffer:
-    """Return a Zstandard frame, or the argument if that would save less than an eighth. It releases the GIL."""
+    """Return a Zstandard frame and its checksum, or the argument if that would save less than an eighth."""
     compressed = _compress(frame)
-    return compressed if len(compressed) <= len(frame) * 7 // 8 else frame
+    return (
+        compressed + xxhash.xxh3_64_digest(compressed)
+        if len(compressed) <= len(frame) * 7 // 8
+        else frame
+    )
 
 
 class Encoder:
@@ -112,46 +115,85 @@ class Encoder:
         return bytes(size - length) + self._index
 
 
-def index_bytes(compression: Compression, size: int) -> int:
-    """Return the length of the index of a body with `size` original bytes. Raises `UnreadableData`."""
-    if compression.codec != _ZSTD or compression.frame_bytes not in _FRAME_BYTES_ALLOWED:
-        raise UnreadableData("the data has an unknown kind of compression")
-    length = -(-size // compression.frame_bytes) * _ENTRY_BYTES
-    if not 0 < length < min(compression.size, compression.frame_bytes):
-        raise UnreadableData("the sizes of compressed data contradict each other")
-    return length
+class FrameRange:
+    """The frames that a range of a body with `size` original bytes touches. All methods raise `UnreadableData`.
+
+    The reader first gets the last `tail_bytes` of the compressed body for `locate`, and then the frames for `decode`.
+    """
+
+    def __init__(self, compression: Compression, size: int, start: int, length: int) -> None:
+        step = compression.frame_bytes
+        if compression.codec != _ZSTD or step not in _FRAME_BYTES_ALLOWED:
+            raise UnreadableData("the data has an unknown kind of compression")
+        self._index_bytes = -(-size // step) * _ENTRY_BYTES
+        if not 0 < self._index_bytes < min(compression.size, step):
+            raise UnreadableData("the sizes of compressed data contradict each other")
+        self._compression, self._size, self._start, self._stop = (
+            compression,
+            size,
+            start,
+            start + length,
+        )
+        self.numbers = range(start // step, -(-self._stop // step))
+        self.is_short = size <= step or compression.size <= min(length, 2 * FRAME_BYTES)
+        """Whether the tail is the whole body, which saves a read."""
+        self.tail_bytes = compression.size if self.is_short else self._index_bytes
+        self.tail_start = compression.size - self.tail_bytes
+        self.lengths: Sequence[int] = ()
+        """The stored length of each frame of the body."""
+
+    def locate(self, tail: Buffer) -> tuple[int, int]:
+        """Read the index, and return the offset and the length of the frames."""
+        index, compression, numbers = tail[-self._index_bytes :], self._compression, self.numbers
+        if (
+            len(tail) == self.tail_bytes
+            and xxhash.xxh3_64_intdigest(index) == compression.index_checksum
+        ):
+            self.lengths = lengths = struct.unpack(f">{len(index) // _ENTRY_BYTES}I", index)
+            if (
+                sum(lengths) + len(index) <= compression.size
+                and max(lengths) <= compression.frame_bytes
+            ):
+                return sum(lengths[: numbers.start]), sum(lengths[numbers.start : numbers.stop])
+        raise UnreadableData("the index of compressed data is damaged")
+
+    def decode(self, number: int, frame: memoryview) -> Buffer:
+        """Return the wanted bytes of a frame."""
+        at = number * self._compression.frame_bytes
+        size = min(self._compression.frame_bytes, self._size - at)
+        wanted = min(size, self._stop - at)
+        original = (
+            frame[:wanted]
+            if self.lengths[number] == size
+            else memoryview(_decompress(frame, wanted))
+        )
+        if len(original) != wanted:
+            raise UnreadableData("a compressed frame is too short")
+        return original[max(0, self._start - at) :]
+
+    def decode_all(self, stored: Buffer) -> bytes:
+        """Return a short range, given bytes that begin with its frames."""
+        rest, found = memoryview(stored), []
+        for number in self.numbers:
+            found.append(self.decode(number, rest[: self.lengths[number]]))
+            rest = rest[self.lengths[number] :]
+        return b"".join(found)
 
 
-def frame_lengths(tail: Buffer, compression: Compression, size: int) -> Sequence[int]:
-    """Return the stored length of each frame, given at least the last `index_bytes`. Raises `UnreadableData`."""
-    length = index_bytes(compression, size)
-    index = tail[-length:]
-    if len(index) == length and xxhash.xxh3_64_intdigest(index) == compression.index_checksum:
-        lengths = struct.unpack(f">{length // _ENTRY_BYTES}I", index)
-        if sum(lengths) + length <= compression.size and max(lengths) <= compression.frame_bytes:
-            return lengths
-    raise UnreadableData("the index of compressed data is damaged")
-
-
-def decompress_frame(stored: Buffer, size: int) -> Buffer:
-    """Return the `size` original bytes of a frame, or raise `UnreadableData`. Its header cannot raise the memory limit."""
-    if len(stored) == size:
-        return stored
-    decoder = zstd.ZstdDecompressor(
-        options={zstd.DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
-    )
+def _decompress(stored: memoryview, wanted: int) -> bytes:
+    """Decode only the first bytes of a frame. Its header cannot raise the memory limit."""
+    frame = stored[:-_CHECKSUM_BYTES]
+    if xxhash.xxh3_64_digest(frame) != stored[-_CHECKSUM_BYTES:]:
+        raise UnreadableData("a compressed frame does not match its checksum")
+    limits: dict[int, int] = {zstd.DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
     try:
-        original = decoder.decompress(stored, size + 1)
+        return zstd.ZstdDecompressor(options=limits).decompress(frame, wanted)
     except zstd.ZstdError as error:
-        raise UnreadableData("a compressed frame is damaged", cause=str(error)) from None
-    if len(original) != size or not decoder.eof or decoder.unused_data:
-        raise UnreadableData("a compressed frame has the wrong length")
-    return original
+        raise UnreadableData("a compressed frame is invalid", cause=str(error)) from None
 
 
-def decompress_whole(stored: Buffer, compression: Compression, size: int) -> Buffer:
-    """Decode a body of one frame, such as an inline one. Raises `UnreadableData`."""
-    length, *others = frame_lengths(stored, compression, size)
-    if others or len(stored) != compression.size:
-        raise UnreadableData("compressed data has the wrong length")
-    return decompress_frame(stored[:length], size)
+def decompress_whole(stored: bytes, compression: Compression, size: int) -> bytes:
+    """Decode an inline body. Raises `UnreadableData`."""
+    frames = FrameRange(compression, size, 0, size)
+    frames.locate(stored)
+    return frames.decode_all(stored)

@@ -7,9 +7,9 @@ only sampled there, so it costs no copy. Decompression runs on the event loop, i
 from __future__ import annotations
 
 import asyncio
+import os
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
-from concurrent.futures import Executor
 from contextlib import aclosing
 from functools import partial
 from typing import Final, Protocol, TypeAlias
@@ -17,16 +17,14 @@ from typing import Final, Protocol, TypeAlias
 from objstore.compression.frames import (
     FRAME_BYTES,
     Encoder,
+    FrameRange,
     Padding,
     compress_frame,
-    decompress_frame,
-    frame_lengths,
-    index_bytes,
     is_promising,
 )
+from objstore.machine import ThreadPool, lower_thread_priority
 from objstore.model.digests import Buffer
 from objstore.model.errors import UnreadableData
-from objstore.model.stored_form import Compression
 from objstore.scheduling.costs import COMPRESSED_BYTE_S, DECOMPRESSED_BYTE_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage.aligned import BUFFERS
@@ -39,7 +37,10 @@ WORKING_BYTES: Final = 4 * FRAME_BYTES
 _BATCH_BYTES: Final = 4 * FRAME_BYTES
 _SPARE_BYTES: Final = 6 * _BATCH_BYTES
 """With this much more memory, an upload has two batches in flight instead of one frame."""
+_THREADS: Final = ThreadPool(max(2, os.cpu_count() or 2), "zstd", lower_thread_priority)
 
+_Read: TypeAlias = Callable[[int, int], AsyncGenerator[Buffer, None]]
+"""Given a start and a length, it streams a range of the compressed body."""
 _Batch: TypeAlias = list[tuple[Buffer, Buffer]]
 """Frames, each with the result of `compress_frame`."""
 
@@ -60,13 +61,12 @@ class _Source(Protocol):
 class CompressingReader:
     """The compressed form of a body. Its `size` is that of the original, which is an upper bound."""
 
-    def __init__(self, source: _Source, pool: Executor, padding: Padding) -> None:
+    def __init__(self, source: _Source, padding: Padding) -> None:
         self.size = size = source.size
         self.encoder = Encoder(size, padding)
         self.unread = 2**62 if size is None else size
         """An upper bound for the bytes that the source has left."""
         self._source = source
-        self._pool = pool
         self._has_spare = self.unread > FRAME_BYTES and CURRENT.get().try_reserve(
             min(self.unread, _SPARE_BYTES)
         )
@@ -130,7 +130,7 @@ class CompressingReader:
         if is_in_place:
             frames = list(map(bytes, frames))
         call = ThreadCall(partial(_compress_batch, frames, chosen))
-        self._pool.submit(call.run)
+        _THREADS.submit(call.run)
         self._running.append(call.future)
         if is_in_place or not self._has_spare:
             await self._source.release_buffers()
@@ -146,36 +146,26 @@ def _compress_batch(frames: Sequence[Buffer], chosen: Sequence[bool]) -> _Batch:
     return [(frame, compress_frame(frame) if is_chosen else frame) for frame, is_chosen in pairs]
 
 
-async def decompressed(
-    read: Callable[[int, int], AsyncGenerator[Buffer, None]],
-    compression: Compression,
-    size: int,
-    start: int,
-    length: int,
-) -> AsyncGenerator[Buffer, None]:
-    """Yield a range of a body with `size` original bytes. `read(start, length)` streams a range of its compressed form.
-
-    It reads the index, and then only the frames that the range touches. Raises `UnreadableData`.
-    """
-    ticket, step, stop = CURRENT.get(), compression.frame_bytes, start + length
+async def decompressed(read: _Read, frames: FrameRange) -> AsyncGenerator[Buffer, None]:
+    """Yield a range of a body. It reads the index, and then only the frames that the range touches. Raises `UnreadableData`."""
+    ticket = CURRENT.get()
     await ticket.reserve(WORKING_BYTES)
-    is_short = compression.size <= FRAME_BYTES  # One read then gets the frames too.
-    tail_bytes = compression.size if is_short else index_bytes(compression, size)
-    tail = b"".join([piece async for piece in read(compression.size - tail_bytes, tail_bytes)])
-    lengths = frame_lengths(tail, compression, size)
-    first = start // step
-    offset, lengths = sum(lengths[:first]), lengths[first : -(-stop // step)]
-    rest = memoryview(tail)[offset if is_short else tail_bytes :]
-    async with aclosing(read(offset, sum(lengths))) as pieces:
-        for at, stored_bytes in zip(range(first * step, stop, step), lengths, strict=True):
-            if at > start:
-                await asyncio.sleep(0)  # A fast client never suspends this task.
-            await ticket.turn(step * DECOMPRESSED_BYTE_S)
-            stored, rest = rest[:stored_bytes], rest[stored_bytes:]
-            while missing := stored_bytes - len(stored):
-                if (piece := await anext(pieces, None)) is None:
+    tail = _joined([piece async for piece in read(frames.tail_start, frames.tail_bytes)])
+    offset, length = frames.locate(tail)
+    rest = tail[offset if frames.is_short else len(tail) :]
+    async with aclosing(read(offset, length)) as pieces:
+        for number in frames.numbers:
+            missing, found = frames.lengths[number], list[Buffer]()
+            while missing:
+                if not (rest := rest or memoryview(await anext(pieces, b""))):
                     raise UnreadableData("compressed data is shorter than its index states")
-                rest = memoryview(piece)
-                stored, rest = memoryview(b"".join((stored, rest[:missing]))), rest[missing:]
-            original = decompress_frame(stored, min(step, size - at))
-            yield memoryview(original)[max(0, start - at) : stop - at]
+                found.append(rest[:missing])
+                rest, missing = rest[missing:], missing - len(found[-1])
+            if number % 2:
+                await asyncio.sleep(0)  # A fast client never suspends this task.
+            await ticket.turn(FRAME_BYTES * DECOMPRESSED_BYTE_S)
+            yield frames.decode(number, _joined(found))
+
+
+def _joined(pieces: Sequence[Buffer]) -> memoryview:
+    return memoryview(pieces[0] if len(pieces) == 1 else b"".join(pieces))

@@ -9,7 +9,6 @@ deleted. After an *unknown* outcome it is kept, because the commit may have happ
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import Executor
 from functools import partial
 from types import TracebackType
 from typing import Final
@@ -68,7 +67,6 @@ class Ingest:
         self,
         data: DataStore,
         compression: CompressionPolicy,
-        pool: Executor,
         *,
         inline_bytes_max: int,
         default_class: str = STANDARD,
@@ -77,7 +75,6 @@ class Ingest:
         """The storage class of a request that names none."""
         self.data = data
         self.compression = compression
-        self.pool = pool
         self.inline_bytes_max = inline_bytes_max
 
     def taken(
@@ -159,7 +156,7 @@ class _Ingestion(msgspec.Struct):
         padding = partial(
             ingest.padded, is_reduced=self.is_reduced, is_encrypted=self.key is not None
         )
-        reader = CompressingReader(self.source, ingest.pool, padding)
+        reader = CompressingReader(self.source, padding)
         if ticket.prefetch is not None:
             ticket.prefetch = partial(_prefetch_rest, ticket.prefetch, reader)
         return reader

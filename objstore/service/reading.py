@@ -14,7 +14,7 @@ from typing import assert_never
 
 from msgspec import Struct
 
-from objstore.compression.frames import decompress_whole
+from objstore.compression.frames import FrameRange
 from objstore.compression.streams import WORKING_BYTES, decompressed
 from objstore.encryption.cipher import ChunkCipher, DataKey
 from objstore.encryption.streams import RangeDecryptor
@@ -33,7 +33,13 @@ from objstore.model.objects import (
 )
 from objstore.model.stored_form import StoredForm
 from objstore.replication.store import DOWNLOAD_BYTES, DataStore
-from objstore.scheduling.costs import LONG_BYTES_MIN, READ_BYTE_S, ROW_S, SMALL_BYTES_MAX
+from objstore.scheduling.costs import (
+    DECOMPRESSED_BYTE_S,
+    LONG_BYTES_MIN,
+    READ_BYTE_S,
+    ROW_S,
+    SMALL_BYTES_MAX,
+)
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import Buffer
 
@@ -115,10 +121,17 @@ class ObjectReader:
         form = _checked_form(version)
         if (compression := form.compression) is None:
             return await self._decrypted_at_once(body, form, start, length, key)
-        if form.size > SMALL_BYTES_MAX:
+        if length > SMALL_BYTES_MAX:
             return None
-        stored = await self._decrypted_at_once(body, form, 0, compression.size, key)
-        return stored and decompress_whole(stored, compression, form.size)[start : start + length]
+        frames, read = (
+            FrameRange(compression, form.size, start, length),
+            partial(self._decrypted_at_once, body, form),
+        )
+        if stored := await read(frames.tail_start, frames.tail_bytes, key):
+            offset, count = frames.locate(stored)
+            stored = stored[offset:] if frames.is_short else await read(offset, count, key)
+            CURRENT.get().charge(min(form.size, compression.frame_bytes) * DECOMPRESSED_BYTE_S)
+        return stored and frames.decode_all(stored)
 
     async def _decrypted_at_once(
         self, body: Body, form: StoredForm, start: int, length: int, key: DataKey | None
@@ -182,7 +195,7 @@ class ObjectReader:
             read = partial(self._decrypted, record.body, form.compressed_size, _cipher(form, key))
         if form.compression is None:
             return read(start, length)
-        return decompressed(read, form.compression, form.size, start, length)
+        return decompressed(read, FrameRange(form.compression, form.size, start, length))
 
     def _decrypted(
         self, body: Body, size: int, cipher: ChunkCipher, start: int, length: int

@@ -48,6 +48,8 @@ def _request_work(store: FilledStore) -> None:
     store.admin("POST", "scrub", action="start")
     store.run(LostData(control).mark(bytes(16)))
     store.run(start_rewrap(control))
+    store.admin("PUT", "compression/bucket", bucket="versioned", mode="on")
+    store.admin("POST", "compression/job", bucket="versioned")
     store.run(mark_for_rebuild(control, next(iter(store.backend.drives))))
     store.patch.setattr("objstore.jobs.rebalance.is_balanced", lambda *_: asyncio.to_thread(bool))
     monotonic_s = SystemClock.monotonic_s

@@ -37,6 +37,8 @@ SLACK_STEPS = 50
 _KNOWN_SCAN = "AS counted FROM shards"
 BATCH_LIMITS = {
     "objstore.integrity.scrub.rows._ROWS_MAX": 40,
+    "objstore.jobs.compress.PAGE_VERSIONS": 100,
+    "objstore.service.compression.sharing._PAGE_ROWS": 50,
     "objstore.jobs.healing._COUNTING_READS": 1,
     "objstore.jobs.job.COUNTED_MAX": 100,
     "objstore.jobs.partition_walk.SLICE_ROWS": 50,

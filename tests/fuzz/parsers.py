@@ -893,9 +893,10 @@ def fuzz_minio_system_files(data: bytes) -> None:
 
 
 def fuzz_compressed_body(data: bytes) -> None:
-    """Two bytes of original length, a frame and its index. The index gets a correct checksum, so that it is parsed."""
+    """Two bytes of original length, a frame and its index. Both get correct checksums, so that they are parsed."""
     size, stored = int.from_bytes(data[:2]), data[2:]
-    for body in (stored, stored[:-4] + len(stored[:-4]).to_bytes(4)):
+    frame = stored[:-12] + xxhash.xxh3_64_digest(stored[:-12])
+    for body in (stored, frame + len(frame).to_bytes(4)):
         compression = Compression(1, FRAME_BYTES, len(body), xxhash.xxh3_64_intdigest(body[-4:]))
         with suppress(UnreadableData):
             assert len(decompress_whole(body, compression, size)) == size

@@ -337,7 +337,7 @@ def test_no_key_and_nonce_encrypt_two_streams_even_if_the_compressor_changes(run
         await client.switch(bucket="other", allows_encrypted=True)
         assert (await client.compress())["saved_bytes"] > len(TEXT) / 2
         await client.ok("PUT", "copy", b"", {"x-amz-copy-source": "/other/copy", **SSE})
-        monkeypatch.setattr(frames, "_compress", lambda data: frames.zstd.compress(data, level=2))
+        monkeypatch.setattr(frames, "_compress", lambda data: frames.zstd.compress(data, level=7))
         assert (await client.compress())["saved_bytes"] > 0
         assert await client.contents() == {"copy": TEXT, "parts": SMALL, "text": TEXT}
 

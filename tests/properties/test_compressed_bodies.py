@@ -8,20 +8,19 @@ import io
 import json
 import struct
 import tracemalloc
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 from random import Random
 
 import pytest
 import xxhash
 
-from objstore.compression.frames import FRAME_BYTES, decompress_frame, decompress_whole
+from objstore.compression.frames import FRAME_BYTES, FrameRange, decompress_whole
 from objstore.compression.streams import CompressingReader, decompressed
 from objstore.lazy_imports import zstd
 from objstore.model.errors import UnreadableData
 from objstore.model.limits import MIB
 from objstore.model.stored_form import Compression
+from objstore.scheduling.memory import Hold
 from objstore.scheduling.ticket import Ticket
 from tests.kit.contents import letters, mixed, noise
 from tests.tiers import scaled
@@ -48,12 +47,9 @@ class Source:
 
 async def encode(data, read_bytes=4 * MIB, *, is_announced=True, least=0):
     source, stored = Source(data, len(data) if is_announced else None), bytearray()
-    with ThreadPoolExecutor(2) as pool:
-        reader = CompressingReader(
-            source, pool, lambda length, original: min(max(length, least), original)
-        )
-        while piece := await reader.read(read_bytes):
-            stored += piece
+    reader = CompressingReader(source, lambda length, original: min(max(length, least), original))
+    while piece := await reader.read(read_bytes):
+        stored += piece
     await source.release_buffers()
     assert source.hashed == data
     return bytes(stored), reader.encoder.compression
@@ -66,7 +62,9 @@ async def decode(stored, compression, size, start, length, *, piece_bytes=MIB, r
         for at in range(first, min(first + count, len(stored)), piece_bytes):
             yield stored[at : min(at + piece_bytes, first + count)]
 
-    return b"".join([piece async for piece in decompressed(read, compression, size, start, length)])
+    return b"".join(
+        [piece async for piece in decompressed(read, FrameRange(compression, size, start, length))]
+    )
 
 
 @pytest.mark.parametrize("seed", range(scaled(24, 1000)))
@@ -83,6 +81,7 @@ def test_any_body_and_range_survive_whatever_the_buffers_and_the_memory(seed, mo
     )
     stored, compression = asyncio.run(encode(data, **how))
     monkeypatch.setattr(Ticket, "try_reserve", lambda *_: seed % 2 == 0)
+    monkeypatch.setattr(Hold, "try_resize", lambda *_: seed % 2 == 0)
     assert asyncio.run(encode(data, rng.choice([65_536, 524_160, MIB + 1]), **how)) == (
         stored,
         compression,
@@ -116,17 +115,26 @@ def test_no_changed_or_missing_byte_gives_wrong_data():
             asyncio.run(decode(stored[:at], compression, len(data), 0, len(data)))
         for bit in range(8):
             damaged = stored[:at] + bytes([stored[at] ^ 1 << bit]) + stored[at + 1 :]
-            with suppress(UnreadableData):  # Zstandard ignores a few bits.
-                assert decompress_whole(damaged, compression, len(data)) == data
+            with pytest.raises(UnreadableData):
+                decompress_whole(damaged, compression, len(data))
 
 
 def test_a_frame_cannot_cause_a_large_allocation():
-    bomb = zstd.compress(bytes(64 * MIB), level=1)
-    tracemalloc.start()
+    def decoded(window_log):
+        frame = zstd.compress(zeros, options={zstd.CompressionParameter.window_log: window_log})
+        index = (len(frame) + 8).to_bytes(4)
+        stored = frame + xxhash.xxh3_64_digest(frame) + index
+        tracemalloc.start()
+        return decompress_whole(
+            stored, Compression(1, FRAME_BYTES, len(stored), xxhash.xxh3_64_intdigest(index)), 9000
+        )
+
+    zeros = bytes(32 * MIB)
     try:
+        assert decoded(18) == bytes(9000)
+        assert tracemalloc.get_traced_memory()[1] < MIB
         with pytest.raises(UnreadableData):
-            decompress_frame(bomb, FRAME_BYTES)
-        assert tracemalloc.get_traced_memory()[1] < 4 * MIB
+            decoded(25)
     finally:
         tracemalloc.stop()
 
@@ -137,5 +145,5 @@ def test_the_stored_sample_follows_the_documented_format():
     expected = b"ab" * (FRAME_BYTES // 2) + b"tail"
     assert asyncio.run(decode(stored, compression, len(expected), 0, len(expected))) == expected
     first, last = struct.unpack(">2I", stored[-8:])
-    assert zstd.decompress(stored[:first]) + stored[first : first + last] == expected
+    assert zstd.decompress(stored[: first - 8]) + stored[first : first + last] == expected
     assert xxhash.xxh3_64_intdigest(stored[-8:]) == compression.index_checksum

@@ -286,7 +286,7 @@ def _require_columns(row: Mapping[str, Any], expected: Mapping[str, Any]) -> Non
 def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
     if record.compression is not None:
         try:
-            data = bytes(decompress_whole(data, record.compression, record.size))
+            data = decompress_whole(data, record.compression, record.size)
         except UnreadableData:
             return False
     if digest_of(ChecksumAlgorithm.MD5, data).hex() == record.etag:

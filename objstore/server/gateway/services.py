@@ -162,7 +162,6 @@ class Services:
         self.ingest = ingest = Ingest(
             data,
             self.compression,
-            hash_pool,
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )
@@ -171,7 +170,7 @@ class Services:
         linker = self._linker
         links = LinkedCopies(catalog, writes, linker, ids, keys, ingest)
         self.restore_writer = partial(
-            RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, reader, ids
+            RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, hash_pool, ids
         )
         self._merges = MergeService(
             catalog, writes, ingest, ids, keys, hash_pool, self._check_catalog

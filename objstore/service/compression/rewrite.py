@@ -148,7 +148,7 @@ class BodyCompressor:
         sha256, checksums = hashlib.sha256(), []
         async with aclosing(self.reader.stream(old, 0, old.size, key)) as pieces:
             original = _Pieces(old.size, pieces)
-            reader = CompressingReader(original, self.ingest.pool, padding)
+            reader = CompressingReader(original, padding)
             while piece := await reader.read(MIB):
                 sha256.update(piece)
                 checksums.append(xxhash.xxh3_128_intdigest(piece))
@@ -167,9 +167,7 @@ class BodyCompressor:
     ) -> AsyncGenerator[Buffer, None]:
         """Yield only pieces that the first pass has seen, because the salt is valid for no others."""
         async with aclosing(self.reader.stream(old, 0, old.size, key)) as pieces:
-            reader = CompressingReader(
-                _Pieces(old.size, pieces), self.ingest.pool, lambda *_: plan.compression.size
-            )
+            reader = CompressingReader(_Pieces(old.size, pieces), lambda *_: plan.compression.size)
             for expected in plan.piece_checksums:
                 if xxhash.xxh3_128_intdigest(piece := await reader.read(MIB)) != expected:
                     raise UnreadableData("two passes over the data gave different results")

@@ -9,6 +9,7 @@ version that the restore has seen.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Executor
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -113,7 +114,7 @@ class RestoreWriter:
         linker: Linker,
         keys: DataKeys,
         snapshots: SnapshotRegistry,
-        reader: ObjectReader,
+        hash_pool: Executor,
         ids: Ids,
         clock: Clock,
     ) -> None:
@@ -123,7 +124,8 @@ class RestoreWriter:
         self._linker = linker
         self._keys = keys
         self.snapshots = snapshots
-        self._reader = reader
+        self._reader = ObjectReader(catalog, ingest.data)
+        self._hash_pool = hash_pool
         self._ids = ids
         self._clock = clock
 
@@ -391,7 +393,7 @@ class RestoreWriter:
                     yield _Copied(ExtentBody(linked.extents[0]), record.compression)
                     return
         pieces = self._reader.stream(record, 0, record.size, None)
-        source = StoredSource(pieces, record.size, self._ingest.pool)
+        source = StoredSource(pieces, record.size, self._hash_pool)
         data_id = self._ids.data(self._clock.now())
         async with (
             aclosing(pieces),

@@ -164,7 +164,7 @@ class World:
         self.pool = pool
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
         self.ingest = Ingest(
-            self.store, CompressionPolicy(control), pool, inline_bytes_max=INLINE_BYTES_MAX
+            self.store, CompressionPolicy(control), inline_bytes_max=INLINE_BYTES_MAX
         )
         self.reader = ObjectReader(self.catalog, self.store)
         configurations = ConfigurationService(self.registry, self.control, self.ids)
