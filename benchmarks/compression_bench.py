@@ -1,10 +1,10 @@
 """Compression beside MinIO with all types enabled: space, transfer rates, and the cost for incompressible data.
 
-    python -m benchmarks.compression_bench [--minio PROGRAM] [--sdk aws-go] [--sizes 1MiB,8MiB] [--rounds 7]
+    python -m benchmarks.compression_bench [--minio PROGRAM] [--sdk aws-go] [--sizes 16KiB,1MiB,8MiB] [--rounds 7]
 
 Text is the Python source of the standard library and of this repository. JSON is botocore's service models. The access log and
 the SQL dump are generated. The servers take turns, and the client verifies every byte. Ratios are medians over the rounds.
-Space counts the allocated blocks of all files and directories, apart from SQLite's write-ahead log, whose size is bounded.
+Space is the allocated blocks of files and directories, apart from bounded ones: SQLite's WAL, its reserve and `.minio.sys`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from objstore.model.limits import KIB, MIB
 
 KIND_BYTES = 16 * MIB
 ROUND_BYTES = 64 * MIB
-ROUND_OBJECTS_MAX = 1000
+ROUND_OBJECTS_MAX = 500
 RANGES, RANGE_BYTES = 300, 4 * KIB
 CONCURRENCY = 4
 ALL_TYPES = {
@@ -139,7 +139,7 @@ def space(home: Path) -> int:
     paths = (
         one
         for one in home.glob("node*/**/*")
-        if not one.name.endswith("-wal") and ".minio.sys" not in one.parts
+        if not one.name.endswith(("-wal", "-room")) and ".minio.sys" not in one.parts
     )
     return sum(one.stat().st_blocks * 512 for one in paths)
 
@@ -170,7 +170,7 @@ def main() -> None:
     )
     parser.add_argument("--sdk", choices=SDKS, default="aws-go")
     parser.add_argument(
-        "--sizes", default="1MiB,8MiB", help="mean object sizes, from 8KiB to 10MiB"
+        "--sizes", default="16KiB,1MiB,8MiB", help="mean object sizes, from 8KiB to 10MiB"
     )
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=list(KINDS))
     parser.add_argument("--rounds", type=int, default=7, help="random data gets four times as many")

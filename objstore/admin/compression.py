@@ -10,8 +10,10 @@ import msgspec
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
+from objstore.admin.permissions import may
 from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.rate_limits import reaches
+from objstore.iam.resources import Resource
 from objstore.jobs.compress import CompressionRuns
 from objstore.model.errors import InvalidArgument
 from objstore.model.features import COMPRESSION
@@ -171,9 +173,9 @@ class CompressionApi:
         return StoreCompression(
             default.is_enabled,
             default.allows_encrypted,
-            is_fixed=policy.fixed is not None,
+            is_fixed="is_enabled" in policy.fixed,
             is_supported=await policy.gate.is_supported(COMPRESSION),
-            buckets=[one.name for one in page if reaches(principal, one.owner)],
+            buckets=[one.name for one in page if _may(principal, _GET, one)],
             next=page[-1].name if len(page) == _PAGE_BUCKETS else "",
         )
 
@@ -241,11 +243,13 @@ class CompressionApi:
         self, principal: AdminPrincipal, request: CompressedBucket, action: str = _MANAGE
     ) -> BucketRecord:
         bucket = await find_bucket(self._registry, request.bucket)
-        is_allowed = reaches(principal, bucket.owner)
+        is_allowed = _may(principal, action, bucket)
         audit.note_access(action, BUCKET_ARN + bucket.name, is_allowed=is_allowed)
         if not is_allowed:
             raise ConsoleError(
-                403, "AccessDenied", "Only root reaches the buckets of other accounts."
+                403,
+                "AccessDenied",
+                "A policy denies this for the bucket, or it belongs to another account.",
             )
         return bucket
 
@@ -260,6 +264,13 @@ class CompressionApi:
             size_bytes=(await self._surveyor.catalog.usage(bucket)).size_bytes,
             job=None if run is None else CompressionProgress(not run.ended, *counts),
         )
+
+
+def _may(principal: AdminPrincipal, action: str, bucket: BucketRecord) -> bool:
+    """The caller has the action for all resources, but a Deny can name the bucket."""
+    return reaches(principal, bucket.owner) and may(
+        principal, action, Resource(BUCKET_ARN + bucket.name, bucket.name)
+    )
 
 
 def _setting(request: CompressionDefault | CompressionChange) -> CompressionSetting:

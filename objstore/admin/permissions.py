@@ -8,7 +8,7 @@ from objstore.admin.principal import AdminPrincipal, denial
 from objstore.iam.denials import ActionDenial
 from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
-from objstore.iam.resources import ANY_RESOURCE
+from objstore.iam.resources import ANY_RESOURCE, Resource
 from objstore.observability import audit
 from objstore.policy.decision import Decision, Source, decide
 from objstore.service.identities import ROOT
@@ -58,19 +58,19 @@ def _may_create_some(principal: AdminPrincipal) -> bool:
     )
 
 
-def may(principal: AdminPrincipal, action: str) -> bool:
-    """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
+def may(principal: AdminPrincipal, action: str, resource: Resource = ANY_RESOURCE) -> bool:
+    """Tell whether an action is allowed, by default on all resources. The `objstore:` actions belong to root's account."""
     if action.startswith("s3:"):
         return principal.may(action, "*")
-    return _decide(principal, action).is_allowed
+    return _decide(principal, action, resource).is_allowed
 
 
-def _decide(principal: AdminPrincipal, action: str) -> Decision:
+def _decide(principal: AdminPrincipal, action: str, resource: Resource = ANY_RESOURCE) -> Decision:
     caller = principal.caller
     if action in _OF_ROOT and not caller.identity.is_root:
         return Decision(False, Source.ADMINISTRATOR, None)
     owner = account_named(ROOT) if action.startswith("objstore:") else caller.principal.account
-    question = question_of(principal.to_iam(), action, ANY_RESOURCE)
+    question = question_of(principal.to_iam(), action, resource)
     return decide(question, caller.rights(owner))
 
 

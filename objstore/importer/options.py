@@ -53,6 +53,8 @@ class MinioDrives:
 
     paths: tuple[Path, ...]
     secrets: Secrets
+    adopted_settings: tuple[str, ...] = ()
+    """The subsystems of MinIO's configuration that the caller has taken over."""
 
     def __str__(self) -> str:
         return " ".join(sorted(map(str, self.paths)))

@@ -42,7 +42,9 @@ SAVE_S: Final = 2.0
 _GROUP_VERSIONS: Final = 16
 _GROUP_BYTES: Final = 4 * MIB
 _RUNNING: Final = "jobs/compress/"
-_NO_SPACE: Final = "a drive needs its free space for uploads; the replaced files are freed after `trash_retention_s`"
+_NO_SPACE: Final = (
+    "a drive needs its free space for uploads; the job continues when the trash has been emptied"
+)
 
 _log = structlog.get_logger("objstore.data")
 
@@ -80,11 +82,10 @@ class CompressionRuns:
         """A run that is in progress continues. Its obstacle is cleared, so that the caller sees only a current one."""
         key, run, revision = _keys(bucket)[0], CompressionRun(bucket.name, now), 0
         for item in await self._control.list(key):
-            run, revision = (
-                msgspec.structs.replace(_RUN.decode(item.value), obstacle=""),
-                item.revision,
-            )
-        await self._control.put(key, _RUN.encode(run), expected_revision=revision)
+            run, revision = _RUN.decode(item.value), item.revision
+        if run.obstacle or not revision:
+            run.obstacle = ""
+            await self._control.put(key, _RUN.encode(run), expected_revision=revision)
 
     async def latest(self, bucket: BucketRecord) -> CompressionRun | None:
         for key in _keys(bucket):

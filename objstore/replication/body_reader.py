@@ -59,8 +59,8 @@ async def pieces_of(buffers: Iterable[Buffer]) -> AsyncIterator[Buffer]:
 
 async def with_head(source: BodyReader, size: int) -> tuple[BodyReader, int]:
     """Buffer up to `size` bytes of a body of unknown size. Return a reader of the whole body, and the buffered length."""
-    head = BUFFERS.take(size)
-    count = await source.read_into(head)
+    head = BUFFERS.take(size) if size else memoryview(b"")
+    count = await source.read_into(head) if size else 0
     if count < size:
         return PieceReader(count, pieces_of([head[:count]])), count
     return PieceReader(source.size, pieces_of([head]), source), count

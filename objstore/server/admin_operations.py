@@ -117,7 +117,9 @@ def _explain(backend: Backend, path: RequestPath) -> Operation:
 
 def _compression(path: RequestPath) -> CompressionApi:
     gateway, services = path.gateway, path.gateway.services
-    surveyor = Surveyor(gateway.catalog, services.reader, services.data_keys, path.parts.clock)
+    surveyor = Surveyor(
+        gateway.catalog, services.ingest, services.reader, services.data_keys, path.parts.clock
+    )
     return CompressionApi(
         gateway.registry, services.compression, surveyor, CompressionRuns(path.parts.control)
     )

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
+
+from msgspec.structs import asdict, replace
 
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore
@@ -21,36 +24,38 @@ _CODEC: Final = RecordCodec(CompressionSetting, version=1)
 
 
 class CompressionPolicy:
-    """`fixed` is the default from the server's settings, which overrides the stored one."""
+    """`fixed` has the server's settings, which override single fields of the stored default."""
 
-    def __init__(self, control: ControlStore, fixed: CompressionSetting | None = None) -> None:
-        self.fixed = fixed
+    def __init__(self, control: ControlStore, fixed: Mapping[str, bool] | None = None) -> None:
+        self.fixed = fixed or {}
         self.gate = FeatureGate(control)
         self._control = control
         self._cache = ControlCache[CompressionSetting](control)
         self._feature = OptionalFeature(self.gate, COMPRESSION, raises_level=True)
 
     async def default(self) -> CompressionSetting:
-        if self.fixed is not None:
-            return self.fixed
         cached = self._cache.entries()
-        if (
-            not cached
-        ):  # A listing reads only the mirror, whereas `get` asks etcd for a missing item.
-            items = await self._control.list(DEFAULT_KEY, limit=1)
-            cached[DEFAULT_KEY] = _CODEC.decode(items[0].value) if items else CompressionSetting()
+        if not cached:
+            cached[DEFAULT_KEY] = replace(await self._stored(), **self.fixed)
         return cached[DEFAULT_KEY]
 
+    async def _stored(self) -> CompressionSetting:
+        """A listing reads only the mirror, whereas `get` asks etcd for a missing item."""
+        items = await self._control.list(DEFAULT_KEY, limit=1)
+        return _CODEC.decode(items[0].value) if items else CompressionSetting()
+
     async def set_default(self, setting: CompressionSetting) -> None:
-        """Raises `UpgradeIncomplete`, and `InvalidArgument` if the change would have no effect."""
-        if self.fixed not in {None, setting}:
+        """Raises `UpgradeIncomplete`, and `InvalidArgument` if the server's settings contradict the change."""
+        actual = replace(setting, **self.fixed)
+        if actual != setting and (actual.is_enabled or setting.is_enabled):
             raise InvalidArgument(
-                "The server's setting `compression` (or MINIO_COMPRESSION_ENABLE) decides the default. "
-                "Change it and restart the server, or change single buckets."
+                "The server's settings `compression` and `compress_encrypted` (or MINIO_COMPRESSION_*) ask for another default. "
+                "Change them and restart the server, or change single buckets."
             )
         if setting.is_enabled:
             await self.gate.require(COMPRESSION)
-        await self._control.put(DEFAULT_KEY, _CODEC.encode(setting))
+        free = {name: value for name, value in asdict(setting).items() if name not in self.fixed}
+        await self._control.put(DEFAULT_KEY, _CODEC.encode(replace(await self._stored(), **free)))
 
     async def setting_of(self, bucket: BucketRecord) -> CompressionSetting:
         return bucket.compression or await self.default()

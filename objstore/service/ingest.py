@@ -98,12 +98,16 @@ class Ingest:
         """Return the length from `length` to `original` that takes the least space on the drives.
 
         Short bodies get a scheme with more overhead. With 4+2, 500 KiB become three copies, which exceed the shards of 600 KiB.
+        After a transition or with more drives, a byte can cost almost three times as much, and the length must be safe then too.
         """
-        longer = [min(one, original) for one in self.data.scheme_thresholds if one > length]
-        physical = partial(self.data.physical_bytes, is_reduced=is_reduced)
-        return min(
-            [length, *longer], key=lambda one: physical(stored_size(one) if is_encrypted else one)
-        )
+        data, thresholds = self.data, self.data.scheme_thresholds
+        stored = stored_size if is_encrypted else int
+        own_threshold = max((one for one in thresholds if one <= stored(original)), default=0)
+        if stored(length) >= max(thresholds):
+            return length
+        lengths = [length, *(min(one, original) for one in thresholds if one > length)]
+        safe = [one for one in lengths if stored(one) >= own_threshold or 3 * one <= original]
+        return min(safe, key=lambda one: data.physical_bytes(stored(one), is_reduced=is_reduced))
 
     async def discard(self, extent: Extent) -> None:
         """Delete unreferenced data, even if the caller has been cancelled."""

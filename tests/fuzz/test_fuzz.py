@@ -20,10 +20,11 @@ HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "backup_catalog", "bearer_token", "checksums",
-    "ciphertext", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
+    "ciphertext", "compressed_body", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
     "feed_token", "form", "forwarded", "headers",
     "iceberg", "iceberg_metadata", "import_settings", "import_source", "key_file", "ldap_filter", "lifecycle", "metadata",
-    "minio_body", "minio_encryption", "minio_policy", "minio_records", "minio_s2", "minio_system_files", "minio_target",
+    "minio_body", "minio_config",
+    "minio_encryption", "minio_policy", "minio_records", "minio_s2", "minio_system_files", "minio_target",
     "minio_xlmeta", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import json
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
 from objstore.compression import frames
+from objstore.config.minio.variables import MinioVariables
 from objstore.encryption.cipher import ChunkCipher
 from objstore.integrity.store_check import check_store
 from objstore.jobs import compress
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB, MIB
+from objstore.replication.scheme import Schemes, scheme_for
 from objstore.service import linked_copies
 from objstore.service.compression import savings
 from objstore.service.compression.rewrite import BodyCompressor
 from objstore.storage.format import decode_prefix
 from tests.http.test_shared_damage import flip_all
+from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny
 from tests.kit.clients.restore import RestoreClient, counts
 from tests.kit.contents import letters, mixed, noise
 from tests.kit.waiting import until
@@ -414,3 +419,40 @@ def test_a_sample_in_many_steps_comes_close_to_the_exact_savings(run, monkeypatc
         assert "InvalidArgument" in str(await client.api("GET", "compression/savings", token="é"))
 
     run(story, compression="on")
+
+
+def test_a_length_is_safe_for_every_later_class_and_code(run):
+    async def story(web):
+        padded = Client(web).job("compression")._compressor.ingest.padded
+        for original in range(100 * KIB, 2 * MIB, 37 * KIB):
+            for length in range(KIB, original, 23 * KIB):
+                stored = padded(length, original, is_reduced=True, is_encrypted=False)
+                assert length <= stored <= original
+                for schemes in (Schemes.of(scheme_for(drives)) for drives in (4, 6, 11)):
+                    after, before = (
+                        size * (one := schemes.for_size(size)).width / one.k
+                        for size in (stored, original)
+                    )
+                    assert after <= before
+
+    run(story)
+
+
+def test_server_settings_and_denies_bind_administrators(run, monkeypatch):
+    monkeypatch.setattr("objstore.api.minio.app.derive_key", cheap_key)
+
+    async def story(web):
+        denied = deny("*", Resource="arn:aws:s3:::box")
+        user = (await Admin(web).user("operator", allow("objstore:*", Resource="*"), denied)).web
+        assert "AccessDenied" in str(await Client(user).switch())
+        change = partial(user.ask, "PUT", "/_/api/v1/compression")
+        assert (await change(body=b'{"mode": "on", "allows_encrypted": true}')).status == 400
+        found = json.loads((await change(body=b'{"mode": "on"}')).body)
+        assert (found["is_enabled"], found["allows_encrypted"], found["buckets"]) == (
+            True,
+            False,
+            [],
+        )
+
+    settings = MinioVariables({"MINIO_COMPRESSION_ALLOW_ENCRYPTION": "off"}).settings()
+    run(story, compress_encrypted=settings["compress_encrypted"])

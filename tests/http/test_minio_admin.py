@@ -283,6 +283,9 @@ REQUESTS = {
     "list-access-keys-bulk": (None, {"users": "victim"}),
     "get-bucket-quota": (None, {"bucket": "box"}),
     "info": (None, {}),
+    "get-config-kv": (None, {"key": "compression"}),
+    "set-config-kv": ("compression enable=on", {}),
+    "del-config-kv": ("compression", {}),
     "/minio/kms/v1/key/create": (None, {"key-id": "new"}),
     "/minio/kms/v1/key/list": (None, {"pattern": "*"}),
     "/minio/kms/v1/key/status": (None, {}),
@@ -473,7 +476,7 @@ def test_bucket_named_minio(run):
             ("content-type", "application/octet-stream"),
         )
         for unknown, status in (
-            ("admin/v3/set-config-kv", 501),
+            ("admin/v3/config", 501),
             ("kms/v1/status", 501),
             ("admin/v4/info", 426),
         ):

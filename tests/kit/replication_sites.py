@@ -19,6 +19,7 @@ from objstore.bucket_replication.delivery import DeliveryParts
 from objstore.bucket_replication.key_queues import new_slots
 from objstore.bucket_replication.sender import SenderParts
 from objstore.bucket_replication.site_writer import SiteWriter
+from objstore.bucket_replication.transfer import Source
 from objstore.jobs.change_consumer import ConsumerTask, TaskContext
 from objstore.metadata.state_machine import commands
 from objstore.metadata.state_machine.apply import apply
@@ -53,6 +54,7 @@ from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_code
 from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import EntryKind, MergeEntry
+from objstore.service.reading import ObjectReader
 from objstore.service.writes.objects import Merge
 from objstore.tasks import cancel_and_wait
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -70,10 +72,15 @@ def prefix_rule(prefix: str) -> ReplicationRule:
     return replace(rule, markers=True, deletes=True, replica_changes=True)
 
 
+_UNUSED: Any = None
+
+
 class Link:
     """The way from one site to the other. It serves as the writer's uploader and S3 client."""
 
-    remote = "bucket"
+    remote, bucket = "bucket", None
+    source = Source(_UNUSED, ObjectReader(_UNUSED, _UNUSED), _UNUSED)
+    """Small versions are inline and not encrypted, so reading them needs no catalog, drive or key."""
 
     def __init__(self, peer: Site, chance: random.Random) -> None:
         self.client, self._peer, self._chance = self, peer, chance

@@ -134,7 +134,7 @@ class Store:
                 dirs=tuple(self.home / f"{port}-{n}" for n in range(self.shape.directories)),
                 inline_limit_bytes=INLINE_BYTES,
                 compression="on",
-                compress_encrypted=True,
+                compress_encrypted="on",
                 reserve_bytes=0,
                 scrub_interval_s=0,
             ),

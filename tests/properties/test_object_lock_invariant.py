@@ -136,7 +136,7 @@ class History:
             extent = target | {"upload_id": None, "data_id": version.body.extent.data_id, "part": 0}
             changes.append(make(c.MoveShards, **extent, misplaced=(), ring_version=2))
             changes.append(make(c.ReplaceExtent, **extent, extent=self.kit.extent(10)))
-        elif hasattr(version.body, "upload_id"):
+        elif version.body.upload_id:
             changes.append(make(c.AbortUpload, key=version.key, upload_id=version.body.upload_id))
         return [[command] for command in changes]
 
@@ -169,7 +169,7 @@ def has_data(state, version):
     if isinstance(version.body, ExtentBody):
         garbage = {extent.data_id for _, extent in state.garbage.values()}
         return version.body.extent.data_id not in garbage
-    if hasattr(version.body, "upload_id"):
+    if version.body.upload_id:
         return any(
             upload == version.body.upload_id and parts for (_, upload), parts in state.parts.items()
         )

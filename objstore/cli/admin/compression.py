@@ -154,6 +154,8 @@ async def start(client: api.Client, *, bucket: str, wait: bool, is_json: bool) -
     found = await api.post(client, api.BucketCompression, "compression/job", bucket=bucket)
     await client.run_job("compression", bucket)
     wait, obstacle = wait or client.has_store_open, ""
+    if wait:
+        echo("Waiting for the job, which works on one bucket at a time.", err=True)
     while wait and found.job and found.job.is_running:
         is_new_obstacle, obstacle = found.job.obstacle not in {"", obstacle}, found.job.obstacle
         if is_new_obstacle and client.has_store_open:
@@ -183,7 +185,11 @@ async def cancel(client: api.Client, *, bucket: str, is_json: bool) -> None:
 
 
 def _mode(setting: api.StoreCompression | api.BucketCompression) -> str:
-    return "on" + ", also encrypted" * setting.allows_encrypted if setting.is_enabled else "off"
+    return (
+        f"on, {'also' if setting.allows_encrypted else 'except'} encrypted"
+        if setting.is_enabled
+        else "off"
+    )
 
 
 def _share(part: int, whole: int) -> str:
@@ -205,7 +211,7 @@ def _job_line(found: api.BucketCompression) -> str:
         shared = counted(job.shared, "object or part", "objects or parts")
         line += f" It skipped {shared} whose files a bucket without compression shares."
     if job.skipped:
-        line += f" It skipped {counted(job.skipped, 'encrypted version')}."
+        line += f" It skipped {counted(job.skipped, 'encrypted version')} (SSE-C, or not set with --encrypted)."
     return line + f" {counted(job.failed, 'version')} failed, last {job.last_failure}" * bool(
         job.failed
     )

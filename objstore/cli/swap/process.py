@@ -96,7 +96,7 @@ def _main() -> None:
 
     report = Report(Path(job.report), (), send)
     options = ImportOptions(
-        source=MinioDrives(tuple(map(Path, job.volumes)), job.secrets),
+        source=MinioDrives(tuple(map(Path, job.volumes)), job.secrets, ("compression",)),
         destination=_OwnStore(job.destination),
         journal=Path(job.report).with_name(JOURNAL_NAME),
         ignore_etags=job.ignore_etags,

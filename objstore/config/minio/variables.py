@@ -224,14 +224,14 @@ class MinioVariables:
 
     def _compression(self) -> dict[str, Any]:
         """The lists of extensions and content types stay unread, because the content decides."""
-        switches = ("MINIO_COMPRESSION_ENABLE", "MINIO_COMPRESS_ENABLE", "MINIO_COMPRESS")
-        if not (switch := next(filter(self.text, switches), "")):
-            return {}
-        opt_ins = ("MINIO_COMPRESSION_ALLOW_ENCRYPTION", "MINIO_COMPRESS_ALLOW_ENCRYPTION")
-        opt_in = next(filter(self.text, opt_ins), opt_ins[0])
+        names = {
+            "compression": "MINIO_COMPRESSION_ENABLE",
+            "compress_encrypted": "MINIO_COMPRESSION_ALLOW_ENCRYPTION",
+        }
         return {
-            "compression": "on" if self.is_on(switch) else "off",
-            "compress_encrypted": self.is_on(opt_in, default="off"),
+            ours: "on" if self.is_on(name) else "off"
+            for ours, name in names.items()
+            if self.text(name)
         }
 
     def _duration_s(self, name: str) -> float:

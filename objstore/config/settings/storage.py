@@ -7,7 +7,6 @@ from pathlib import Path
 
 from objstore.config.setting_table import Kind, per_node, shared
 from objstore.model.limits import INLINE_BYTES_ALONE, INLINE_BYTES_MAX, KIB, MIB
-from objstore.model.stored_form import CompressionSetting
 
 __all__ = ["StorageSettings"]
 
@@ -83,10 +82,11 @@ class StorageSettings:
         default="stored",
         choices=("stored", "on", "off"),
     )
-    compress_encrypted: bool = per_node(
-        Kind.FLAG,
-        "If `compression` is `on`, compress encrypted objects too.",
-        default=False,
+    compress_encrypted: str = per_node(
+        Kind.CHOICE,
+        "Whether the default for compression includes encrypted objects. With `stored`, the same command decides.",
+        default="stored",
+        choices=("stored", "on", "off"),
         danger="The stored length of a compressed object reveals something about its content.",
     )
     inline_limit_bytes: int | None = per_node(
@@ -179,10 +179,10 @@ class StorageSettings:
     )
 
     @property
-    def fixed_compression(self) -> CompressionSetting | None:
-        """The default for buckets, or None if the control store decides."""
-        fixed = CompressionSetting(self.compression == "on", self.compress_encrypted)
-        return None if self.compression == "stored" else fixed
+    def fixed_compression(self) -> dict[str, bool]:
+        """The fields of the default `CompressionSetting` that the control store does not decide."""
+        words = {"is_enabled": self.compression, "allows_encrypted": self.compress_encrypted}
+        return {name: word == "on" for name, word in words.items() if word != "stored"}
 
     @property
     def inline_bytes_max(self) -> int:

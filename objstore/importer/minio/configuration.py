@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
@@ -152,11 +152,10 @@ def stored_compression(files: SystemFiles) -> CompressionSetting:
     return CompressionSetting(bool(values.get("enable")), bool(values.get("allow_encryption")))
 
 
-def server_warnings(files: SystemFiles) -> list[str]:
+def server_warnings(files: SystemFiles, adopted: Collection[str] = ()) -> list[str]:
     subject = "the settings made with `mc admin config set` are not imported"
     try:
-        names = ", ".join(sorted(server_settings(files)))
+        names = ", ".join(sorted(server_settings(files).difference(adopted)))
     except ItemError as error:
         return [f"{subject}, and their file cannot be read: {error}"]
-    names = names.replace("compression", "compression (except by `server --import-minio`)")
     return [f"{subject}: {names}"] if names else []

@@ -48,7 +48,7 @@ class DriveReader:
     ) -> None:
         require_stopped(drives.paths)
         self._paths, self._stamp = drives.paths, activity_stamp(drives.paths)
-        self.installation = open_installation(drives)
+        self.installation, self._adopted = open_installation(drives), drives.adopted_settings
         self.report, self.doubts_etags = report, doubts_etags
         self._clock, self._checked_s = clock, clock.monotonic_s()
         self._threads = Threads(_THREADS, "drives")
@@ -63,7 +63,7 @@ class DriveReader:
             self.report.warn("", b"", warning)
 
     async def identities(self) -> IamExport | None:
-        for warning in await self.run(partial(server_warnings, self.installation)):
+        for warning in await self.run(partial(server_warnings, self.installation, self._adopted)):
             self.report.warn("", b"", warning)
         try:
             return await self.run(partial(read_identities, self.installation))

@@ -147,6 +147,8 @@ class RowSlice(Struct, kw_only=True):
     """The open uploads and multipart objects, which give the parts their names."""
     objects: int = 0
     inline_bytes: int = 0
+    saved_bytes: int = 0
+    """What compression saves in these rows. The progress of a pass counts original bytes."""
 
 
 class RowAddress(Struct, frozen=True):

@@ -160,6 +160,7 @@ class _SliceScan:
             result.inline_bytes += len(inline)
         self._digest.update(self._encode((scope.bucket_id, scope.table.name, *row.values())))
         result.objects += isinstance(record, ObjectVersion) and not record.key.startswith(RESERVED)
+        result.saved_bytes += record.size - record.form.compressed_size if record else 0
         if extent := record and record.body.extent:
             result.extents.append((_subject(scope, row), extent))
             self._extent_bytes += extent.size

@@ -211,7 +211,8 @@ class ScrubPass:
             extents = await self._without_versioned(best.extents)
             await self._shards.scrub(partition, extents)
             record.objects += best.objects
-            record.size_bytes += best.inline_bytes + sum(extent.size for _, extent in extents)
+            record.size_bytes += best.inline_bytes + best.saved_bytes
+            record.size_bytes += sum(extent.size for _, extent in extents)
         await self._report.name_parts(best.multipart)
         record.position = b"" if end is None else msgspec.msgpack.encode(end)
         record.partition += end is None

@@ -15,13 +15,20 @@ import xxhash
 from objstore.compression.frames import FRAME_BYTES, compress_frame, is_promising
 from objstore.metadata.catalog import Catalog
 from objstore.model.encryption import EncryptionMode
-from objstore.model.errors import Corrupt, KmsKeyNotFound, MasterKeyUnavailable
+from objstore.model.errors import (
+    Corrupt,
+    DriveUnavailable,
+    KmsKeyNotFound,
+    KmsUnavailable,
+    MasterKeyUnavailable,
+)
 from objstore.model.instant import Clock
 from objstore.model.limits import PARTS_MAX
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Part
 from objstore.model.stored_form import CompressionSetting
 from objstore.service.encryption import DataKeys
+from objstore.service.ingest import Ingest
 from objstore.service.reading import ObjectReader
 
 __all__ = ["OBJECT_ERRORS", "Survey", "Surveyor", "is_eligible"]
@@ -33,6 +40,7 @@ _PAGE_ROWS: Final = 1000
 STEP_S: Final = 1.0
 OBJECT_ERRORS: Final = (Corrupt, KmsKeyNotFound, MasterKeyUnavailable)
 """The errors that concern one object, and that a retry would not remove."""
+_UNREADABLE: Final = (*OBJECT_ERRORS, DriveUnavailable, KmsUnavailable)
 
 
 def is_eligible(version: ObjectVersion, setting: CompressionSetting) -> bool:
@@ -65,6 +73,7 @@ class Surveyor:
     """Advances surveys."""
 
     catalog: Catalog
+    ingest: Ingest
     reader: ObjectReader
     keys: DataKeys
     clock: Clock
@@ -90,7 +99,7 @@ class Surveyor:
                 survey.size += size
                 try:
                     await self._visit(bucket, survey, assumed, name, size)
-                except OBJECT_ERRORS:
+                except _UNREADABLE:
                     survey.unreadable += 1
                 if self.clock.monotonic_s() >= deadline:
                     return
@@ -127,7 +136,10 @@ class Surveyor:
         if predicts and plain and is_eligible(version, assumed):
             count = min(weight // stride, -(-plain // FRAME_BYTES), _OBJECT_SAMPLES_MAX)
             share = await self._saved_share(bucket, version, records, count)
-            survey.predicted += int(share * weight * plain / version.size)
+            length = self.ingest.padded(
+                round(plain * (1 - share)), plain, is_reduced=False, is_encrypted=False
+            )
+            survey.predicted += (plain - length) * weight // version.size
 
     async def _saved_share(
         self,

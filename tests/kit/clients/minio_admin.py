@@ -42,14 +42,16 @@ class Admin:
         route = next(one for one in app.ROUTES.values() if one.path == name)
         key = cheap_key(self.web.client.secret_key)
         body = document if isinstance(document, bytes) else b""
-        if isinstance(document, dict):
-            body = json.dumps(document).encode()
+        if isinstance(document, dict | str):
+            body = (document if isinstance(document, str) else json.dumps(document)).encode()
             body = encryption.encrypt(key, body) if route.decrypts else body
         path = name if name.startswith("/") else f"/minio/admin/v3/{name}"
         answer = await self.web.ask(route.method, path, query.items(), MC, body)
         if answer.status >= 400:
             return json.loads(answer.body)["Code"]
         content = encryption.decrypt(key, answer.body) if route.encrypts else answer.body
+        if name == "get-config-kv":
+            return content
         return json.loads(content) if content else None
 
     async def user(self, name: str, *statements: dict[str, Any]) -> Admin:

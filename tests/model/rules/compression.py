@@ -39,15 +39,16 @@ class Compression(Machine):
         started = self.root.admin("POST", "compression/job", bucket=self.bucket.name)
         require(started.ok, SAME_RULES, f"the start of the job returns {started}")
         self.store.wait_until(
-            lambda: not self._state(self.root)["job"]["is_running"], "the compression ends"
+            lambda: not self._compression_status(self.root)["job"]["is_running"],
+            "the compression ends",
         )
-        job = self._state(self.root)["job"]
+        job = self._compression_status(self.root)["job"]
         require(not job["obstacle"], READ_BACK, f"the compression job ends with {job}")
         self.read_again()
 
     def require_readable(self, client):
         super().require_readable(client)
-        found = self._state(client)
+        found = self._compression_status(client)
         expected = self.compression != "off", self.compression == "inherit"
         require(
             (found["is_enabled"], found["is_inherited"]) == expected,
@@ -55,5 +56,5 @@ class Compression(Machine):
             f"{found} instead of {self.compression}",
         )
 
-    def _state(self, client):
+    def _compression_status(self, client):
         return client.admin("GET", "compression/bucket", bucket=self.bucket.name).json()
