@@ -9,7 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.model.features import SUPPORTED_LEVEL
-from tests.kit.clients.compression import BODIES
+from tests.kit.clients.compressed_objects import BODIES
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release
 from tests.kit.waiting import wait_until
 from tests.needs import require

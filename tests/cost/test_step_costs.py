@@ -37,8 +37,8 @@ SLACK_STEPS = 50
 _KNOWN_SCAN = "AS counted FROM shards"
 BATCH_LIMITS = {
     "objstore.integrity.scrub.rows._ROWS_MAX": 40,
+    "objstore.jobs.compress.SAVE_S": 0.0,
     "objstore.jobs.compress.PAGE_VERSIONS": 100,
-    "objstore.service.compression.sharing._PAGE_ROWS": 50,
     "objstore.jobs.healing._COUNTING_READS": 1,
     "objstore.jobs.job.COUNTED_MAX": 100,
     "objstore.jobs.partition_walk.SLICE_ROWS": 50,
@@ -56,6 +56,7 @@ BATCH_LIMITS = {
     "objstore.metadata.state_machine.retired._SCAN_ROWS": 20,
     "objstore.metadata.state_machine.snapshots.DROPPED_ENTRIES_MAX": 50,
     "objstore.metadata.state_machine.tombstones._PRUNED_ROWS_MAX": 100,
+    "objstore.service.compression.sharing._PAGE_ROWS": 50,
     "objstore.service.inventory_rows._PAGE": 100,
     "objstore.service.pitr.history.PAGE_ROWS": 100,
 }

@@ -29,7 +29,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
-from tests.kit.clients.compression import check_compression
+from tests.kit.clients.compressed_objects import check_compression
 from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
 from tests.kit.clients.minio_metrics import scrape as scrape_minio
 from tests.kit.clients.notifications import check_notifications

@@ -133,7 +133,7 @@ class Machine(RuleBasedStateMachine):
         """Return an object whose content is unique in the store. Its last quarter can be compressed."""
         self._writes += 1
         name = f"{self.bucket.name} write {self._writes} ".encode()
-        body = (name + noise(size * 3 // 4 - len(name))).ljust(size, b".")
+        body = (name + noise(size * 3 // 4)[len(name) :]).ljust(size, b".")
         return Version(key, body, **attributes)
 
     def upload(
