@@ -20,8 +20,12 @@ from tests.kit.waiting import until
 __all__ = ["install"]
 
 _LONG_LIVED_S: Final = 0.5
-_TURNS: Final = 20
+_STEP_MAX_S: Final = 8.0
+"""Longer than the timeouts of a task that does one step for another task, such as a call to a seed."""
+_TURN_S: Final = 0.025
 _RECOVERY_S: Final = 60.0
+_returned: set[str] = set()
+"""The coroutines that have been seen to end by themselves."""
 
 
 class InjectedError(Exception):
@@ -38,7 +42,11 @@ class _Faulty(Coroutine[Any, Any, Any]):
 
     def send(self, value: Any) -> Any:
         self.has_begun = True
-        return self.inner.send(value)
+        try:
+            return self.inner.send(value)
+        except StopIteration:
+            _returned.add(self.inner.__qualname__)
+            raise
 
     def throw(self, error: Any, *_: Any) -> Any:
         injected, self.error = self.error, None
@@ -86,14 +94,7 @@ def _tasks() -> dict[asyncio.Task[Any], str]:
 async def _obey(path: Path) -> None:
     await until(path.with_suffix(".order").exists, every_s=0.05)
     log, spared = json.loads(path.with_suffix(".order").read_text())
-    earlier = _tasks()
-    for _ in range(
-        _TURNS
-    ):  # One sleep would end as early in a process that is starved of CPU time.
-        await asyncio.sleep(_LONG_LIVED_S / _TURNS)
-    names = Counter(
-        name for task, name in _tasks().items() if task in earlier and name not in spared
-    )
+    names = await _long_lived(spared)
     report = {"tasks": sorted(names), "problem": ""}
     try:
         for name in sorted(names):
@@ -103,6 +104,18 @@ async def _obey(path: Path) -> None:
         report["problem"] = str(error)
     path.with_suffix(".new").write_text(json.dumps(report))
     path.with_suffix(".new").rename(path.with_suffix(".report"))
+
+
+async def _long_lived(spared: list[str]) -> Counter[str]:
+    """Count the tasks that outlast a short wait. A kind of task that also ends by itself must outlast a long one."""
+    tasks = {task: name for task, name in _tasks().items() if name not in spared}
+    waited_s = 0.0
+    while waited_s < (_STEP_MAX_S if _returned & {*tasks.values()} else _LONG_LIVED_S):
+        # One long sleep would end as early in a process that is starved of CPU time.
+        await asyncio.sleep(_TURN_S)
+        waited_s += _TURN_S
+        tasks = {task: name for task, name in tasks.items() if not task.done()}
+    return Counter(tasks.values())
 
 
 async def _running(name: str, count: int) -> list[asyncio.Task[Any]]:
