@@ -1,20 +1,23 @@
 """The identity of the tested files.
 
-*Documentation* is `docs/` and every Markdown file. *Source* is every other tracked file except the record of the full run, so a
-new kind of file counts as source. Digests cover names, modes and contents, and thus survive a rebase.
+*Local files* affect only the tests that use them: the documentation, the test modules and the benchmarks. *Source* is every other
+tracked file except the record of the full run, so a new kind of file counts as source. Digests cover names, modes and contents,
+and thus survive a rebase.
 """
 
 from __future__ import annotations
 
+import fnmatch
 import hashlib
 import re
 import subprocess
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Self
 
 RECORD = "tests/full_run.json"
+LOCAL = re.compile(r"docs/.*|.*\.md|benchmarks/.*|tests/(.*/)?test_\w+\.py")
 PAGE_READERS = {"documented_cluster": "cluster.md", "tests.conformance.page": "conformance.md"}
 """Modules that read a page for the tests that import them."""
 
@@ -38,31 +41,40 @@ class Checkout:
     root: Path
     commit: str = field(compare=False)
     source: str
-    pages: dict[str, str]
-    """Git's tree entry for each path of the documentation."""
+    local_files: dict[str, str]
+    """Git's tree entry for each path."""
 
     @classmethod
     def read(cls, root: Path, revision: str = "HEAD") -> Self:
         commit = git(root, "rev-parse", revision).strip()
         rows = git(root, "ls-tree", "-rz", commit).split("\0")
         files = {row.partition("\t")[2]: row for row in rows}
-        pages = {p: row for p, row in files.items() if p.startswith("docs/") or p.endswith(".md")}
-        source = digest(row for path, row in files.items() if path not in pages and path != RECORD)
-        return cls(root, commit, source, pages)
+        local = {path: row for path, row in files.items() if LOCAL.fullmatch(path)}
+        source = digest(row for path, row in files.items() if path not in local and path != RECORD)
+        return cls(root, commit, source, local)
 
     @property
-    def documentation(self) -> str:
-        return digest(self.pages.values())
+    def local(self) -> str:
+        return digest(self.local_files.values())
 
-    def pages_read_by(self, test_file: Path) -> str:
-        """Return a digest of the pages that a test file names at the end of a string. Some tests run the manual's examples."""
-        text = test_file.read_text(encoding="utf-8")
-        names = set(re.findall(r"""([\w*-]*\.md)["']""", text))
-        names |= {page for module, page in PAGE_READERS.items() if module in text}
-        patterns = [f"*{name}" for name in names]
-        return digest(
-            row for path, row in self.pages.items() if any(map(PurePosixPath(path).match, patterns))
-        )
+    def inputs_of(self, test_file: str) -> str:
+        """Return a digest of a test module and of the local files that it uses, directly or through other modules."""
+        used = [test_file]
+        for path in used:
+            if path.endswith(".py"):
+                used += self._named_in(path).difference(used)
+        return digest(row for path, row in self.local_files.items() if path in used)
+
+    def _named_in(self, module: str) -> set[str]:
+        """Return the modules whose names occur in a module, and the pages whose names end a string in it."""
+        text = (self.root / module).read_text(encoding="utf-8")
+        pages = set(re.findall(r"""([\w*-]*\.md)["']""", text))
+        pages |= {page for reader, page in PAGE_READERS.items() if reader in text}
+        modules = tuple(f"/{name}.py" for name in re.findall(r"(?<!def )\btest_\w+", text))
+        found = {path for path in self.local_files if path.endswith(modules)}
+        for pattern in [f"*{page}" for page in pages] + ["benchmarks/*"] * ("benchmarks" in text):
+            found.update(fnmatch.filter(self.local_files, pattern))
+        return found
 
     def verify(self) -> None:
         """Raise `CheckoutError` unless the working tree has exactly these files."""

@@ -24,8 +24,8 @@ class Step(NamedTuple):
 
     part: str
     name: str
-    pages: str = ""
-    """The digest of the documentation that the step reads."""
+    inputs: str = ""
+    """The digest of the local files that the step uses."""
 
 
 class Result(NamedTuple):
@@ -82,5 +82,4 @@ class Journal:
         new.replace(self._plan_path(part))
 
     def _plan_path(self, part: str) -> Path:
-        # Pages supply the parameters of some tests.
-        return self.directory / f"{part}.{self.checkout.documentation}.json"
+        return self.directory / f"{part}.{self.checkout.local}.json"

@@ -65,11 +65,11 @@ class Commands:
     name: str
     commands: dict[str, list[str]]
     is_suite: bool = True
-    """Another project's suite needs `--suites`, and does not read the documentation."""
+    """Another project's suite needs `--suites`, and uses no local file."""
 
     def steps(self, journal: Journal) -> list[Step]:
-        pages = "" if self.is_suite else journal.checkout.documentation
-        return [Step(self.name, name, pages) for name in self.commands]
+        inputs = "" if self.is_suite else journal.checkout.local
+        return [Step(self.name, name, inputs) for name in self.commands]
 
     def run(self, journal: Journal, deadline: float) -> None:
         for step in filter(journal.is_due, self.steps(journal)):

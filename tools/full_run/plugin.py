@@ -24,10 +24,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     part, directory, commit, size, deadline = json.loads(config.getoption("full_run"))
     journal = Journal(Path(directory), Checkout.read(config.rootpath, commit), size)
-    pages = cache(lambda file: journal.checkout.pages_read_by(config.rootpath / file))
+    inputs = cache(journal.checkout.inputs_of)
 
     def step_of(nodeid: str) -> Step:
-        return Step(part, nodeid, pages(nodeid.partition("::")[0]))
+        return Step(part, nodeid, inputs(nodeid.partition("::")[0]))
 
     config.pluginmanager.register(Selector(journal, part, step_of, deadline))
     if not hasattr(config, "workerinput"):

@@ -47,7 +47,7 @@ def report(parts: dict[str, Any]) -> str:
 
 
 def write(checkout: Checkout, parts: dict[str, Any]) -> None:
-    record = {"source": checkout.source, "documentation": checkout.documentation, "parts": parts}
+    record = {"source": checkout.source, "local": checkout.local, "parts": parts}
     (checkout.root / RECORD).write_text(json.dumps(record, indent=2) + "\n", encoding="utf-8")
 
 
@@ -63,5 +63,5 @@ def problems(root: Path) -> Iterator[str]:
         yield f"no full test run is recorded: {remedy}"
     elif record["source"] != checkout.source:
         yield f"the recorded test run is of other source code: {remedy}"
-    elif record["documentation"] != checkout.documentation:
-        yield f"the documentation changed, so the tests that read it must run again: {remedy}"
+    elif record["local"] != checkout.local:
+        yield f"a page, test or benchmark changed, so the tests that use it must run again: {remedy}"

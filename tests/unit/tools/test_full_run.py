@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 
 import pytest
 
-from tests.needs import require
+from tests.needs import ROOT, require
 from tools.full_run import record
 from tools.full_run.__main__ import main
+from tools.full_run.checkout import LOCAL
 from tools.full_run.parts import Commands, Tier
 
 COMMIT = "git add . && git -c user.name=test -c user.email=test@example.com commit -q -m change"
@@ -78,9 +80,27 @@ def test_killed_run_resumes_and_a_changed_page_repeats_only_its_readers(project)
     project.shell(COMMIT)
     assert (project.run(), project.refusal()) == ((0, ""), "")
     project.shell(f"echo 7 > docs/guide.md; {COMMIT}")
-    assert "documentation changed" in project.refusal()
+    assert "must run again" in project.refusal()
     assert (project.run(), project.refusal()) == ((0, "c"), "")
     assert len(record.read(project.root)["parts"]["fast"]["commits"]) == 2
+
+
+def test_changed_test_module_repeats_itself_and_its_importers(project):
+    assert project.run() == (0, "abc")
+    project.shell(f"echo 'def test_d(): pass' >> tests/test_two.py; {COMMIT}")
+    assert "must run again" in project.refusal()
+    assert project.run() == (0, "cd")
+    project.shell(f"echo >> tests/test_one.py; {COMMIT}")
+    assert (project.run(), project.refusal()) == ((0, "abcd"), "")
+
+
+def test_shared_test_code_imports_no_local_file():
+    """Otherwise a change of that file would leave the results of other tests valid."""
+    imports = re.compile(r"(?m)^ *(from|import) (benchmarks|tests\..*\btest_)")
+    paths = [p.relative_to(ROOT) for top in ("tests", "tools") for p in (ROOT / top).rglob("*.py")]
+    shared = [path for path in paths if not LOCAL.fullmatch(path.as_posix())]
+    assert shared
+    assert [p for p in shared if imports.search((ROOT / p).read_text(encoding="utf-8"))] == []
 
 
 def test_skips_and_failures_need_a_recorded_decision(project):
@@ -107,7 +127,7 @@ def test_failed_command_is_repeated_only_on_request(project):
     assert project.run("--repeat-failed=no JDK") == (1, "bc")
 
 
-@pytest.mark.parametrize("file", ["dev.lock", "tests/test_one.py", "new.py"])
+@pytest.mark.parametrize("file", ["dev.lock", "tests/conftest.py", "new.py"])
 def test_changed_source_voids_all_results(project, file):
     project.use_commands(a="true")
     assert project.run() == (0, "a")
