@@ -148,8 +148,9 @@ class UploadMargin:
             if place is not None
         }
         frees = self._bytes(old)
-        # A wide code adds a little to many drives, and the rewrites of other objects free more than that on them.
-        if self._data.locations.schemes.has_goal and sum(needs.values()) < frees.total():
+        # A wide code adds a little to many drives, and the rewrites of other objects free as much on them.
+        grows = new.scheme.m * old.scheme.k > old.scheme.m * new.scheme.k
+        if self._data.locations.schemes.has_goal and not grows:
             frees |= Counter(needs)
         async with self._step(needs, frees, last):
             yield

@@ -9,11 +9,12 @@ import random
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from objstore.jobs.job import JobState
 from objstore.jobs.repair import Repairer
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFull
-from objstore.model.limits import KIB
+from objstore.model.limits import GIB, KIB, MIB
 from objstore.model.objects import MARK, REDUCED_MARK, Extent, Scheme
 from objstore.placement import Member, sort_members
 from objstore.replication.block_writer import WriteTimes
@@ -24,7 +25,9 @@ from objstore.replication.linking import can_link
 from objstore.replication.locations import located
 from objstore.replication.scheme import schemes_of
 from objstore.replication.store import DataStore
+from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.s3.storage_class import REDUCED
+from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall
 from tests.kit.fakes.memory_drive import MemoryDrive
@@ -115,6 +118,28 @@ def test_three_nodes_fall_back_to_copies_and_convert_them_when_the_node_is_back(
             assert await world.get(bucket, key) == LARGE
 
     run_coded(story, 3)
+
+
+def test_a_conversion_may_use_the_upload_margin_unless_it_adds_overhead(run_coded, monkeypatch):
+    """With their file headers, the shards of 2+4 are a little larger than three copies."""
+
+    async def usage():
+        return DriveUsage(100 * GIB, GIB + 100 * MIB, GIB, 0, 0, 0)
+
+    async def story(world):
+        bucket = await world.bucket()
+        await world.put(bucket, b"key", MEDIUM)
+        extent, margin = await extent_of(world, bucket, b"key"), UploadMargin(world.store)
+        for drive in world.store.drives.values():
+            monkeypatch.setattr(drive, "usage", usage)
+        wide = replace(extent, scheme=Scheme(2, 4))
+        async with margin.rewriting(replace(extent, scheme=COPIES), wide):
+            assert not margin.shortages
+        with pytest.raises(MarginReached):
+            async with margin.rewriting(replace(extent, scheme=Scheme(2, 2)), wide):
+                pass
+
+    run_coded(story, 4)
 
 
 def test_four_nodes_hand_shards_off_and_take_them_back_without_leftovers(run_coded):
