@@ -58,6 +58,7 @@ class NodeApp:
         self,
         s3: Asgi,
         endpoints: Asgi,
+        scrapes: Asgi,
         names: HostNames,
         queries: Asgi | None = None,
         minio: Asgi | None = None,
@@ -68,7 +69,7 @@ class NodeApp:
         self._minio = minio or s3
         self.iceberg = s3
         """The Iceberg REST catalog."""
-        self.scrapes = endpoints
+        self._scrapes = scrapes
         """Authorizes and serves `/_/metrics` and MinIO's metrics paths."""
         self._endpoints = endpoints
         self._names = names
@@ -96,7 +97,7 @@ class NodeApp:
         if raw_path == b"/_" or raw_path.startswith(b"/_/") or _is_minio_scrape(scope):
             # The endpoints route by the decoded path, which a command on a stopped store omits.
             is_scrape = scope.get("path", "").startswith(("/_/metrics", "/minio/"))
-            return self.scrapes if is_scrape else self._endpoints, scope
+            return self._scrapes if is_scrape else self._endpoints, scope
         if raw_path == b"/_iceberg" or raw_path.startswith(b"/_iceberg/"):
             return self.iceberg, scope
         if raw_path == b"/" and is_query_request(scope):

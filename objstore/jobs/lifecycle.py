@@ -61,12 +61,12 @@ class LifecycleContext:
     clock: Clock
     trusted_now: Callable[[], Instant]
     """A time that does not follow a forward jump of the clock."""
+    keeps_snapshots: Callable[[BucketId], Awaitable[bool]]
+    """Returns `ApplyLifecycle.keeps_snapshots` for a bucket. Raises `UpgradeIncomplete` if it is needed but not available."""
     actions: Counter[str] = field(default_factory=Counter)
     active_until_s: float = 0.0
     on_action: Callable[[BucketId, bytes, str, str], Awaitable[None]] | None = None
     """Receives the bucket, key, version or upload ID, and action of each rule that was carried out."""
-    keeps_snapshots: Callable[[BucketId], Awaitable[bool]] | None = None
-    """Returns `ApplyLifecycle.keeps_snapshots` for a bucket. Raises `UpgradeIncomplete` if it is needed but not available."""
 
     @property
     def is_active(self) -> bool:
@@ -165,9 +165,7 @@ class LifecycleJob(Job):
 
     async def _keeps_snapshots(self, item: DueItem) -> bool:
         check, kind = self._context.keeps_snapshots, item.entry.kind
-        return kind == DEFERRED or (
-            kind == VERSION and check is not None and await check(item.bucket_id)
-        )
+        return kind == DEFERRED or (kind == VERSION and await check(item.bucket_id))
 
     def is_failure_of_entry(self, error: Exception) -> bool:
         """Return whether an error postpones its entry. An unavailable partition does not: the entry is retried at once."""

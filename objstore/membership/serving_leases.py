@@ -77,9 +77,9 @@ class ServingLeases:
     ) -> None:
         """`now_s` is a clock that the worker processes share, and that keeps counting while the machine is suspended."""
         self.lease = Lease(lambda: self._end_s, now_s)
-        self.apply_iam: Propagate | None = None
-        """Waits until all local processes have applied an IAM change. Their other caches follow the mirror without delay."""
-        self.publish: Callable[[float], None] = lambda _end_s: None
+        self._apply_iam: Propagate | None = None
+        """None until `renew` runs. Until then the node has no lease, so it can confirm a change without waiting."""
+        self._publish: Callable[[float], None] = lambda _end_s: None
         self._node_id = node_id
         self._mirror = mirror
         self._peers = peers
@@ -183,17 +183,21 @@ class ServingLeases:
     async def _apply_locally(self) -> None:
         async with self._applying:
             revision = await self._mirror.revision()
-            if self.apply_iam is None or revision == self._applied:
+            if self._apply_iam is None or revision == self._applied:
                 return
             after = self._applied if self._applied < revision else 0  # A recovery renumbers.
             if changed := self._mirror.last_change(IAM, after_revision=after):
-                await self.apply_iam(Write(IAM, changed))
+                await self._apply_iam(Write(IAM, changed))
             self._applied = revision
 
     # --- the lease of this node
 
-    async def renew(self) -> None:
-        """Keep the lease until cancelled."""
+    async def renew(self, apply_iam: Propagate, publish: Callable[[float], None]) -> None:
+        """Keep the lease until cancelled. `publish` passes each new expiry time to the workers.
+
+        `apply_iam` waits until all local processes have applied an IAM change. Their other caches follow the mirror at once.
+        """
+        self._apply_iam, self._publish = apply_iam, publish
         pending: Counter[RemoteNode | None] = Counter()
         had_problem, position = False, Position()
         self._due_s = self._now_s()
@@ -218,7 +222,7 @@ class ServingLeases:
     async def release(self) -> None:
         """End the lease at a shutdown, and tell the peers. `renew` must have ended."""
         self._end_s = 0.0
-        self.publish(0.0)
+        self._publish(0.0)
         await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
@@ -295,7 +299,7 @@ class ServingLeases:
         if (end_s := asked_s + self._usable_s()) > self._end_s:
             self._end_s, self._rounds = end_s, 0
             self._due_s = self._now_s() + self._usable_s()
-            self.publish(self._end_s)
+            self._publish(self._end_s)
 
 
 def _release(pending: Counter[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:

@@ -94,9 +94,7 @@ def node_jobs(
             retention_s=storage.trash_retention_s,
             trusted_now=trusted_now,
         ),
-        *_pausable(
-            _lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)), pauses
-        ),
+        *_pausable(_lifecycle_jobs(backend, path, trusted_now), pauses),
         _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         _compression_job(path),
@@ -233,15 +231,14 @@ def _change_log_job(
 
 
 def _lifecycle_jobs(
-    backend: Backend, path: RequestPath, context: LifecycleContext
+    backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant]
 ) -> Iterator[Job]:
     catalog = backend.job_catalog
+    gate, gateway = FeatureGate(backend.control), path.gateway
+    check = partial(keeps_snapshots, gate, gateway.registry, gateway.services.lifecycle)
+    context = LifecycleContext(path.parts.ids, path.parts.clock, trusted_now, check)
     if (recorder := path.gateway.pipeline.recorder) is not None:
         context.on_action = recorder.lifecycle
-    gate, gateway = FeatureGate(backend.control), path.gateway
-    context.keeps_snapshots = partial(
-        keeps_snapshots, gate, gateway.registry, gateway.services.lifecycle
-    )
     queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
     for job in queues:  # Test setups shorten the day.
         job.interval_s = min(job.interval_s, max(0.1, backend.settings.s3.lifecycle_day_s / 10))

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import apsw
 import structlog
@@ -59,13 +59,12 @@ from objstore.server.recorded_settings import (
 )
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
 from objstore.server.space import watch_space
-from objstore.server.workers.propagation import propagate_from_main
+from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
 from objstore.tasks import background
 
 if TYPE_CHECKING:
-    from objstore.server.backends.cluster import ClusterBackend
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["Node", "open_node"]
@@ -129,15 +128,15 @@ async def open_node(
             cluster_id=backend.directories.cluster_id,
             host_id=_host_id(backend),
             trusted_time=guard.read,
+            propagate=partial(skip_at_startup, readiness),
         )
         repairer.serve(path.data)
         folders = await _prepare_store(process, path, backend)
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
-        await _propagate_changes(process, backend, path, workers)
+        await propagate_from_main(process, path, workers, backend.leases)
         backend.serve_peers(path)
-        gather = None if workers is None else workers.gather
-        history = _history(process, backend, gather)
+        history = _history(process, backend, workers)
         pauses = await _open_pauses(process, backend)
         scrub = open_scrub(backend, path, repairer, readiness, workers)
         jobs = node_jobs(
@@ -284,10 +283,9 @@ async def _open_pauses(process: Process, backend: Backend) -> Pauses:
     return pauses
 
 
-def _history(
-    process: Process, backend: Backend, gather: Callable[[], Awaitable[None]] | None
-) -> History:
+def _history(process: Process, backend: Backend, workers: WorkerGroup | None) -> History:
     node_id = backend.directories.node_id
+    gather = None if workers is None else workers.gather
     return History(process.metrics, process.clock, backend.control, node_id, gather=gather)
 
 
@@ -342,17 +340,6 @@ async def _open_endpoints(
     workers.router.register(TRUSTED_TIME, lambda _: path.parts.trusted_time())
     await process.stack.enter_async_context(workers)
     return endpoints, workers
-
-
-async def _propagate_changes(
-    process: Process, backend: Backend, path: RequestPath, workers: WorkerGroup | None
-) -> None:
-    leases = None if backend.peers is None else cast("ClusterBackend", backend).leases
-    propagate_from_main(path, workers, leases)
-    if leases is not None:
-        process.stack.push_async_callback(leases.release)
-        await process.start(leases.renew)
-        process.readiness.add_check("lease", leases.problem)
 
 
 def _node_load(backend: Backend, path: RequestPath, workers: WorkerGroup | None) -> NodeLoad:

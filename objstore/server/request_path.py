@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.lease import Lease, serving_check
-from objstore.cluster.control.propagating_store import PropagatingStore
+from objstore.cluster.control.propagating_store import Propagate, PropagatingStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate, mirrored_level
 from objstore.config.root_keys import RootKeys
@@ -35,6 +35,7 @@ from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
 from objstore.service.access_log import AccessLogBuffer
 from objstore.service.delivery import Delivery
 from objstore.service.ports import Ids
+from objstore.service.writes_in_flight import InFlight
 from objstore.tasks import FEW_RESTARTS, SUPERVISOR, Loop, supervised
 
 __all__ = [
@@ -102,6 +103,8 @@ class Stores:
     """Ranks drives for reads, if some are remote."""
     lease: Lease | None
     """The serving lease of a cluster node. None on a standalone server."""
+    writes: InFlight
+    """The writes that count against quotas. A worker has a proxy for the main process."""
 
 
 class RequestPath(NamedTuple):
@@ -128,6 +131,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     cluster_id: str,
     host_id: bytes,
     trusted_time: ReadTrustedTime,
+    propagate: Propagate,
 ) -> RequestPath:
     """Return when the gateway has loaded its users and can serve."""
 
@@ -152,13 +156,14 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         has_marks=has_marks,
     )
     await process.stack.enter_async_context(data)
-    control = PropagatingStore(stores.control)
+    control = PropagatingStore(stores.control, propagate)
     parts = GatewayParts(
         settings=stores.settings,
         control=control,
         ensure_current=serving_check(stores.control, stores.lease),
         catalog=stores.catalog,
         data=data,
+        writes=stores.writes,
         ids=ids,
         clock=process.clock,
         trusted_time=trusted_time,

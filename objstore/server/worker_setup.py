@@ -28,7 +28,7 @@ def make_workers(
     router = Router()
     backend.share_with_workers(router, page)
     register_damage_reports(router, on_damage)
-    register_announcements(router, gateway.quotas.own_writes)
+    register_announcements(router, backend.writes)
     assignment = Assignment(
         backend.settings,
         backend.root_keys,
@@ -43,7 +43,7 @@ def make_workers(
         page,
         process.metrics,
         directories=lambda: published_directories(directories),
-        forget=gateway.quotas.own_writes.forget,
+        forget=backend.writes.forget,
     )
     workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)

@@ -18,7 +18,6 @@ import msgspec
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import sum_usages
 from objstore.model.errors import QuotaExceeded, Unavailable
-from objstore.model.instant import Clock
 from objstore.model.names import BucketId, CanonicalId
 from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.service.quota import retention_note
@@ -39,16 +38,15 @@ class AccountQuotas:
         quota_of: Callable[[CanonicalId], Quota | None],
         registry: BucketRegistry,
         catalog: Catalog,
-        clock: Clock,
+        writes: InFlight,
     ) -> None:
         self._quota_of = quota_of
         self._registry = registry
         self._catalog = catalog
         self._numbers = count(1)
-        self.own_writes = WritesInFlight(clock.now())
-        """In the main process, the in-flight writes of all processes."""
-        self.under_way: InFlight = self.own_writes
-        """Where writes are registered. A worker replaces it with a proxy for the main process."""
+        self._writes = writes
+        self._local = writes if isinstance(writes, WritesInFlight) else None
+        """None in a worker, because only the main process reserves quota for later writes."""
 
     def applies_to(self, bucket: BucketRecord) -> bool:
         return self._quota_of(bucket.owner) is not None
@@ -67,7 +65,11 @@ class AccountQuotas:
         if quota is None:
             return await write(bucket)
         try:
-            if size is not None and self.own_writes.begin_kept(owner, number, size, quota):
+            if (
+                self._local
+                and size is not None
+                and self._local.begin_kept(owner, number, size, quota)
+            ):
                 return await write(bucket)
             return await write(await self._look(bucket, number, quota, size))
         except QuotaExceeded as error:
@@ -77,23 +79,23 @@ class AccountQuotas:
                     message += retention_note(await self.used(owner))
             raise QuotaExceeded(message) from error
         finally:
-            if self.under_way is self.own_writes:
-                self.own_writes.remove(owner, number)
+            if self._local:
+                self._local.remove(owner, number)
             else:
-                await shielded(self.under_way.end(owner, number))
+                await shielded(self._writes.end(owner, number))
 
     async def _look(
         self, bucket: BucketRecord, write: str, quota: Quota, size: int | None
     ) -> BucketRecord:
         """Register a write, check the usage, and reserve quota for later writes. Return the bucket with the quota to enforce."""
-        owner, writes = bucket.owner, self.own_writes
-        kept = writes.keep(owner, quota) if self.under_way is writes else None
+        owner, local = bucket.owner, self._local
+        kept = local.keep(owner, quota) if local else None
         try:
             # Register before reading the usage: a write that ends in between is then counted twice, but never missed.
-            begun = await self.under_way.begin(owner, write, size or 0)
+            begun = await self._writes.begin(owner, write, size or 0)
             while (judged := await self._with_room(bucket, quota, begun, size)) is not bucket:
                 # The write may seem too large only because of a reservation, or of a finished write that was counted twice.
-                left = await self.under_way.before(owner, write)
+                left = await self._writes.before(owner, write)
                 if left[0] >= begun[0] and left[1] >= begun[1]:
                     return judged
                 begun = left
@@ -101,8 +103,8 @@ class AccountQuotas:
                 kept.is_open = True
             return bucket
         finally:
-            if kept is not None and not kept.is_open:
-                writes.give_up(owner, kept)
+            if local and kept is not None and not kept.is_open:
+                local.give_up(owner, kept)
 
     async def _with_room(
         self, bucket: BucketRecord, quota: Quota, begun: tuple[int, int], size: int | None

@@ -58,9 +58,7 @@ def is_abandoned(snapshot_id: int, now: Instant) -> bool:
 class CommandPipeline(GatedCatalog):
     """The `Catalog` of a gateway's services."""
 
-    def __init__(
-        self, catalog: Catalog, gate: FeatureGate, ids: Ids, in_flight: Callable[[], InFlight]
-    ) -> None:
+    def __init__(self, catalog: Catalog, gate: FeatureGate, ids: Ids, in_flight: InFlight) -> None:
         super().__init__(catalog, gate)
         self._gate_and_commit = super().submit
         self._ids = ids
@@ -134,7 +132,7 @@ class CommandPipeline(GatedCatalog):
     async def _within_quota(
         self, bucket: BucketRecord, key: ObjectKey, command: Command, quota: Quota
     ) -> CommandResult:
-        writes, write = self._in_flight(), command.op_id.hex()
+        writes, write = self._in_flight, command.op_id.hex()
         scope = CanonicalId(f"bucket/{bucket.bucket_id.hex()}")
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         deadline = monotonic() + QUOTA_WAIT_S

@@ -11,10 +11,9 @@ from objstore.model.names import CanonicalId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.writes_in_flight import Turn
+from objstore.service.writes_in_flight import Turn, WritesInFlight
 
-__all__ = ["WRITES", "register_quota_writes"]
+__all__ = ["WRITES", "cluster_writes"]
 
 
 class _WritesRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -28,14 +27,13 @@ WRITES: Final = Method[_WritesRequest, tuple[int, int]]("quota.writes", 1.0)
 """Returns the bytes and the number of a node's in-flight writes to an account that began before `turn`."""
 
 
-def register_quota_writes(
-    router: Router, quotas: AccountQuotas, address: str, peers: Sequence[Client]
-) -> None:
-    """Count the writes of the peers against the quotas of the node at `address`, and report its writes to them.
+def cluster_writes(
+    router: Router, address: str, peers: Sequence[Client], first: int
+) -> WritesInFlight:
+    """Return the write tracker of the node at `address`. It counts the writes of the peers, and reports its own to them.
 
     A peer that does not respond counts as zero, so that the loss of a node does not block writes.
     """
-    writes = quotas.own_writes
 
     async def count_remote(account: CanonicalId, turn: Turn, is_short: bool) -> tuple[int, int]:  # noqa: FBT001 - see `AskOthers`
         results = await WRITES.broadcast(peers, _WritesRequest(account, turn, is_short))
@@ -45,6 +43,6 @@ def register_quota_writes(
     async def count_local(request: _WritesRequest) -> tuple[int, int]:
         return writes.count_for(request.account, request.turn, is_short=request.is_short)
 
-    writes.node = address
-    writes.ask_others = count_remote
+    writes = WritesInFlight(count_remote, address, first)
     router.register(WRITES, count_local)
+    return writes

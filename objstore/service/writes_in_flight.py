@@ -69,12 +69,13 @@ class QuotaReservation:
 class WritesInFlight:
     """Knows those of a node, and asks the others. Where another process writes, the name begins with its own and a colon."""
 
-    def __init__(self, first: int = 0) -> None:
-        """Make an empty list; `first` is above all numbers of the time before a restart."""
-        self.node = ""
-        """The name of this node; set where there are several."""
-        self.ask_others: AskOthers | None = None
-        """Returns what `count_for` of all other nodes returns; set where there are any."""
+    def __init__(self, ask_others: AskOthers | None, node: str = "", first: int = 0) -> None:
+        """`ask_others` sums `count_for` of all other nodes, and is None on a standalone server.
+
+        `first` is above all numbers that the node used before a restart.
+        """
+        self._ask_others = ask_others
+        self._node = node
         self._latest = first
         self._begun: dict[CanonicalId, dict[str, _Begun]] = {}
         self._kept: dict[CanonicalId, QuotaReservation] = {}
@@ -155,9 +156,9 @@ class WritesInFlight:
         self, account: CanonicalId, turn: Turn, *, is_short: bool
     ) -> tuple[int, int]:
         own = self._count(account, turn, is_short=is_short)
-        if self.ask_others is None:
+        if self._ask_others is None:
             return own
-        others = await self.ask_others(account, turn, is_short)
+        others = await self._ask_others(account, turn, is_short)
         return own[0] + others[0], own[1] + others[1]
 
     def _count(self, account: CanonicalId, turn: Turn, *, is_short: bool) -> tuple[int, int]:
@@ -171,4 +172,4 @@ class WritesInFlight:
 
     def _next(self) -> Turn:
         self._latest += 1
-        return Turn(self._latest, self.node)
+        return Turn(self._latest, self._node)

@@ -14,6 +14,7 @@ from objstore.config.settings import ClusterSettings
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
 from objstore.service.ports import Ids
+from objstore.service.writes_in_flight import WritesInFlight
 from tests.http.conftest import Clock, Web, settings_for
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.waiting import until
@@ -46,6 +47,7 @@ def web_of(node):
         ensure_current=serving_check(node.control, None),
         catalog=node.catalog,
         data=None,
+        writes=WritesInFlight(ask_others=None),
         ids=Ids(os.urandom),
         clock=Clock(),
         trusted_time=None,

@@ -25,8 +25,8 @@ class PropagatingStore:
     Writes under the key prefixes in `_NOT_AWAITED` do not wait.
     """
 
-    def __init__(self, store: ControlStore) -> None:
-        self.propagate: Propagate | None = None
+    def __init__(self, store: ControlStore, propagate: Propagate | None) -> None:
+        self.propagate = propagate
         """A callback that waits until all processes and nodes see a write. None if this is the only server process."""
         self.revision, self.get, self.list = store.revision, store.get, store.list
         self.watch = store.watch

@@ -17,7 +17,6 @@ import structlog
 from objstore.clock import boot_time_s
 from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
@@ -61,7 +60,7 @@ from objstore.membership.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics
-from objstore.model.instant import MS_PER_SECOND, Clock
+from objstore.model.instant import Clock
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
@@ -77,7 +76,7 @@ from objstore.server.workers.denials import gather_from_nodes
 from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
 from objstore.service.policy_warnings import register_policy_warnings
-from objstore.service.quota_writes import register_quota_writes
+from objstore.service.quota_writes import cluster_writes
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
@@ -100,7 +99,7 @@ class ClusterBackend(Backend):
     node: CatalogNode
     etcd: ClusterControl
     diagnosis: Diagnosis
-    leases: ServingLeases
+    leases: ServingLeases = field()
     clock: Clock
     redundancy: RedundancyHandler = field(init=False)
     tolerance: ToleranceHandler = field(init=False)
@@ -130,7 +129,6 @@ class ClusterBackend(Backend):
 
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         register_control_store(router, page, self.control)
-        self.leases.publish = lambda end_s: page.__setitem__(LEASE_WORD, int(end_s * MS_PER_SECOND))
         if isinstance(self.clock, CorrectedClock):
             self.clock.publish_to(partial(page.__setitem__, CLOCK_WORD))
         register_drive_failures(router, self.directories)
@@ -182,7 +180,6 @@ class ClusterBackend(Backend):
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)
         gather_from_nodes(peers.router, gateway.refused, peers.others)
-        register_quota_writes(peers.router, gateway.quotas, peers.address, peers.others)
 
     def _serve_tolerance(self) -> None:
         survey = ClusterSurvey(
@@ -259,8 +256,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
     await record_root_key(retrying, directories.node_id, root_keys.access_key)
-    is_set = settings.kms.auto_encryption
-    await record_auto_encryption(retrying, directories.node_id, is_set=is_set)
+    await record_auto_encryption(retrying, directories.node_id, is_set=settings.kms.auto_encryption)
     diagnosis.settings = shared_settings(settings, root_keys)
     differences = await diagnosis.differing_settings()
     for problem in differences:
@@ -293,6 +289,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         leases=leases,
         clock=process.clock,
         lease=leases.lease,
+        writes=cluster_writes(peers.router, peers.address, peers.others, process.clock.now()),
     )
 
 

@@ -27,6 +27,7 @@ from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
 from objstore.service.gated_catalog import GatedCatalog
+from objstore.service.writes_in_flight import WritesInFlight
 
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from objstore.drives.mark_out import DriveMarkOutJob
     from objstore.membership.fault_tolerance import ToleranceHandler
     from objstore.membership.health_report import HealthChecks
+    from objstore.membership.serving_leases import ServingLeases
     from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
@@ -48,6 +50,7 @@ class Backend(Stores, ABC):
     failure_domain: ClassVar[str] = "directories"
 
     catalog: NodeCatalog
+    writes: WritesInFlight
     directories: DataDirectories
     inventory: DriveInventory
     drive_mark_out: DriveMarkOutJob | None = None
@@ -57,6 +60,7 @@ class Backend(Stores, ABC):
     notices: Sequence[str] = ()
     """Lines of the start banner that only this backend has."""
     peers: Peers | None = None
+    leases: ServingLeases | None = None
     place: NodePlace | None = None
     """What a worker needs to reach the peers."""
 

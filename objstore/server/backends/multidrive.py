@@ -41,6 +41,7 @@ from objstore.server.backends.standalone import (
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
+from objstore.service.writes_in_flight import WritesInFlight
 
 if TYPE_CHECKING:
     from objstore.membership.fault_tolerance import ToleranceHandler
@@ -158,6 +159,7 @@ async def open_multidrive(
         host=replicas.coordinator,
         replicas=replicas,
         lease=None,
+        writes=WritesInFlight(ask_others=None),
     )
     backend.drive_mark_out = DriveMarkOutJob(
         inventory, backend.drives, process.clock, backend.is_catalog_balanced, place_catalog

@@ -37,6 +37,7 @@ from objstore.server.backends.standalone import (
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
+from objstore.service.writes_in_flight import WritesInFlight
 from objstore.sqlite.ballast import BALLAST_BYTES
 from objstore.sqlite.overlay import overlaid
 
@@ -127,6 +128,7 @@ async def open_single(
         store=store,
         monitor=monitor,
         lease=None,
+        writes=WritesInFlight(ask_others=None),
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

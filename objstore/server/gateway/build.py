@@ -60,6 +60,7 @@ from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
 from objstore.service.targets import TargetRegistry
+from objstore.service.writes_in_flight import InFlight
 from objstore.storage.layout import TMP_NAME
 
 if TYPE_CHECKING:
@@ -78,6 +79,7 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
     ensure_current: Callable[[], Awaitable[None]]
     catalog: Catalog
     data: DataStore
+    writes: InFlight
     ids: Ids
     clock: Clock
     trusted_time: ReadTrustedTime
@@ -119,9 +121,9 @@ class Gateway(Struct, frozen=True):
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
-        app = NodeApp(s3, pages, self.edge.names, wrap(self.queries, "iam"), minio)
+        scrapes = ScrapeGate(self.edge, self.pipeline, s3, pages, settings.log.metrics_auth)
+        app = NodeApp(s3, pages, scrapes, self.edge.names, wrap(self.queries, "iam"), minio)
         app.iceberg = LazyApp(self._iceberg)
-        app.scrapes = ScrapeGate(self.edge, self.pipeline, s3, pages, settings.log.metrics_auth)
         if domains := settings.listen.website_domains:
             read = partial(self.services.configurations.read, kind=WEBSITE)
             websites = Websites(self.pipeline, self.edge, read, domains)
@@ -191,8 +193,8 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     gate = FeatureGate(parts.control)
     registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
     directory, identities = _identities(parts)
-    quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
-    catalog = CommandPipeline(parts.catalog, gate, parts.ids, lambda: quotas.under_way)
+    quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.writes)
+    catalog = CommandPipeline(parts.catalog, gate, parts.ids, parts.writes)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
     services = Services(
         settings,

@@ -35,9 +35,9 @@ class StartupGate:
         protects_metrics: bool = False,
         retry_timeout_s: float = RETRY_TIMEOUT_S,
     ) -> None:
-        self._before = NodeApp(self._wait, self._endpoint, names)
-        if protects_metrics:  # Only the open node can check a token.
-            self._before.scrapes = self._wait
+        # Only the open node can check a token.
+        scrapes = self._wait if protects_metrics else self._endpoint
+        self._before = NodeApp(self._wait, self._endpoint, scrapes, names)
         self._pages = pages
         self._retry_timeout_s = retry_timeout_s
         self._node: asyncio.Future[AsgiApp] = asyncio.get_running_loop().create_future()

@@ -20,6 +20,7 @@ from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.model.instant import MS_PER_SECOND
 from objstore.replication.data_rings import read_rings
 from objstore.server.request_path import Process
+from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.messages import Assignment, NodePlace
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
 
@@ -61,4 +62,5 @@ async def open_cluster_stores(
         root_keys=assignment.root_keys,
         directories=directories,
         lease=Lease(lambda: context.page[LEASE_WORD] / MS_PER_SECOND, boot_time_s),
+        writes=AnnouncedWrites(context.main, context.name),
     )

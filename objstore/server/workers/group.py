@@ -38,7 +38,7 @@ class WorkerGroup:
     """All workers of a node. An async context manager, in which `start` launches them."""
 
     def __init__(self, setup: WorkerSetup) -> None:
-        self.router = setup.router
+        self.router, self.page = setup.router, setup.page
         self._setup = setup
         self._settings = setup.assignment.settings
         self._workers = [WorkerSupervisor(n, setup) for n in range(1, self._settings.workers)]

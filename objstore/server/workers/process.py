@@ -41,14 +41,13 @@ from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.memory_plan import plan_memory
 from objstore.server.request_path import Process, new_ids, open_request_path
-from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.channel import ChannelReceiver
 from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
-from objstore.server.workers.propagation import propagate_through_main
+from objstore.server.workers.propagation import propagate_through_main, register_iam_wait
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 from objstore.tasks import FEW_RESTARTS
 
@@ -154,13 +153,13 @@ async def _open(
         cluster_id=context.cluster_id,
         host_id=assignment.host_id,
         trusted_time=partial(TRUSTED_TIME.call, context.main, None),
+        propagate=partial(propagate_through_main, context.main),
     )
     gateway = path.gateway
     router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
     report_to_main(router, gateway.scheduler.accounts, context.main, context.name)
-    propagate_through_main(router, path, context.main)
-    gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
+    register_iam_wait(router, gateway.directory)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     return gateway.application(stores.settings, NodeEndpoints(context.main)), stores
 

@@ -14,20 +14,23 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.view import Write
 from objstore.iam.directory import Directory
 from objstore.iam.records import PREFIX as IAM
-from objstore.model.errors import Unavailable
+from objstore.model.errors import Unavailable, check
+from objstore.model.instant import MS_PER_SECOND
+from objstore.observability.health import NodeState, Readiness
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.server.request_path import RequestPath
+from objstore.server.request_path import Process, RequestPath
 
 if TYPE_CHECKING:
     from objstore.membership.serving_leases import ServingLeases
     from objstore.server.workers.group import WorkerGroup
 
-__all__ = ["propagate_from_main", "propagate_through_main"]
+__all__ = ["propagate_from_main", "propagate_through_main", "register_iam_wait", "skip_at_startup"]
 
 _WAIT_S: Final = 5.0
 AWAIT_WRITE: Final = Method[Write, None]("worker.await-iam-write", _WAIT_S + 2)
@@ -36,10 +39,15 @@ PROPAGATE: Final = Method[Write, None]("worker.propagate-iam-write", 30.0)
 """Returns when a write of any kind applies everywhere."""
 
 
-def propagate_from_main(
-    path: RequestPath, workers: WorkerGroup | None, leases: ServingLeases | None
+async def skip_at_startup(readiness: Readiness, _write: Write) -> None:
+    """The main process's callback until `propagate_from_main` replaces it, which needs the open gateway and the workers."""
+    check(readiness.state is not NodeState.READY, "a serving node must propagate its changes")
+
+
+async def propagate_from_main(
+    process: Process, path: RequestPath, workers: WorkerGroup | None, leases: ServingLeases | None
 ) -> None:
-    """In the main process: wait after its own writes, and on behalf of its workers."""
+    """In the main process: wait after its own writes, and on behalf of its workers. In a cluster, also keep the lease."""
 
     async def apply_iam(write: Write) -> None:
         if not write.key.startswith(IAM):
@@ -51,24 +59,28 @@ def propagate_from_main(
         if workers is not None:
             workers.kill_outdated(results.errors)
 
+    def publish(end_s: float) -> None:
+        if workers is not None:
+            workers.page[LEASE_WORD] = int(end_s * MS_PER_SECOND)
+
     propagate = apply_iam if leases is None else leases.propagate
-    if leases is not None:
-        leases.apply_iam = apply_iam
+    path.control.propagate = None if workers is None and leases is None else propagate
     if workers is not None:
         workers.router.register(PROPAGATE, propagate)
-    if workers is not None or leases is not None:
-        path.control.propagate = propagate
+    if leases is not None:
+        process.stack.push_async_callback(leases.release)
+        await process.start(partial(leases.renew, apply_iam, publish))
+        process.readiness.add_check("lease", leases.problem)
 
 
-def propagate_through_main(router: Router, path: RequestPath, main: Client) -> None:
+async def propagate_through_main(main: Client, write: Write) -> None:
     """In a worker: let the main process do the waiting."""
+    with suppress(Unavailable):
+        await PROPAGATE.call(main, write)
 
-    async def propagate(write: Write) -> None:
-        with suppress(Unavailable):
-            await PROPAGATE.call(main, write)
 
-    path.control.propagate = propagate
-    router.register(AWAIT_WRITE, partial(_wait_for, path.gateway.directory))
+def register_iam_wait(router: Router, directory: Directory) -> None:
+    router.register(AWAIT_WRITE, partial(_wait_for, directory))
 
 
 async def _wait_for(directory: Directory, write: Write) -> None:

@@ -23,6 +23,7 @@ from objstore.replication.data_rings import read_rings
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import PageReader
 from objstore.server.request_path import Process, Stores
+from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, FollowedDirectories
 from objstore.server.workers.messages import Assignment
 from objstore.storage.timed_system import TimedSystem
@@ -66,6 +67,7 @@ async def open_worker_stores(
         root_keys=assignment.root_keys,
         directories=directories,
         lease=None,
+        writes=AnnouncedWrites(context.main, context.name),
     )
 
 

@@ -147,15 +147,15 @@ class MirrorNode:
             self.name, self.mirror, links, self._cluster.members.values, self._now_s
         )
         self.leases.register(self.router)
-        self.store = PropagatingStore(self.mirror)
-        self.store.propagate = self.leases.propagate
+        self.store = PropagatingStore(self.mirror, self.leases.propagate)
         health.report_to(self.readiness)
         self.readiness.become_ready()
         await life.enter_async_context(
             background(sync.run, health.watch_space, partial(_send_heartbeats, links))
         )
         if self._cluster.members:
-            await life.enter_async_context(background(self.leases.renew))
+            renew = partial(self.leases.renew, _apply_nothing, lambda _end_s: None)
+            await life.enter_async_context(background(renew))
         self._life = life
 
     async def stop(self) -> None:
@@ -211,3 +211,7 @@ async def _send_heartbeats(links: Sequence[_Link]) -> None:
 
 def _fail(error: Exception) -> None:
     raise error
+
+
+async def _apply_nothing(_write: object) -> None:
+    """These nodes have no IAM directory."""

@@ -21,7 +21,10 @@ def answered_by(raw_path, kind="http", host=b"127.0.0.1:9000", method="POST", **
         return answer
 
     app = NodeApp(
-        application("s3"), application("own"), HostNames(("s3.example.com",), ("localhost",))
+        application("s3"),
+        application("own"),
+        application("own"),
+        HostNames(("s3.example.com",), ("localhost",)),
     )
     headers = [(b"host", host), *more.get("headers", ())]
     scope = {"type": kind, "method": method, "raw_path": raw_path, "headers": headers}

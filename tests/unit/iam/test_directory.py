@@ -45,7 +45,7 @@ from objstore.model.names import CanonicalId
 from objstore.model.objects import Identity, Quota
 from objstore.policy.caller import account_caller
 from objstore.service.account_quota import AccountQuotas
-from tests.kit.fakes.peer_nodes import SetClock
+from objstore.service.writes_in_flight import WritesInFlight
 
 OWNER = CanonicalId("ab" * 32)
 ACCOUNT = account_caller(Identity("root", "AKROOT", OWNER, account_id_of(OWNER)))
@@ -217,7 +217,9 @@ def test_accounts_are_for_root_and_leave_nothing_behind(run):
             return buckets
 
         registry = SimpleNamespace(owned_by=buckets_of)
-        quotas = AccountQuotas(place.directory.quota_of, registry, None, SetClock())
+        quotas = AccountQuotas(
+            place.directory.quota_of, registry, None, WritesInFlight(ask_others=None)
+        )
         actions = AccountActions(
             place.directory, buckets_of, quotas, lambda name: name == "root"
         ).actions()

@@ -79,7 +79,9 @@ class World:
         self.at = 1_000_000
         self.commands = []
         self.before = None
-        self.context = LifecycleContext(Ids(os.urandom), self, self.now)
+        self.context = LifecycleContext(
+            Ids(os.urandom), self, self.now, lambda _: asyncio.sleep(0, result=False)
+        )
         self.job = LifecycleJob(self, self.context)
         self.data = Data()
         self.transitions = TransitionJob(self, self.data, self.context)

@@ -189,7 +189,7 @@ def set_level(cluster, node, level):
 
 async def until_renewed(node):
     renewed = asyncio.Event()
-    node.leases.publish = lambda _end_s: renewed.set()
+    node.leases._publish = lambda _end_s: renewed.set()
     await renewed.wait()
 
 
@@ -255,7 +255,7 @@ def test_a_node_confirms_and_renews_only_after_its_processes_have_an_iam_change(
             applied.append(write)
             await resume.wait()
 
-        slow.leases.apply_iam = apply_iam
+        slow.leases._apply_iam = apply_iam
         revision = await first.store.put("iam/ann", b"key")
         assert (applied[-1], serves(slow)) == (Write("iam/", revision), False)
         resume.set()

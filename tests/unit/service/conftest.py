@@ -56,6 +56,7 @@ from objstore.service.tagging import TaggingService
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.path import WritePath
+from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing
 
@@ -206,7 +207,9 @@ class World:
         async def trusted_time():
             return TrustedTime(self.clock.now(), self.clock.now())
 
-        quotas = AccountQuotas(lambda _: None, self.registry, catalog, self.clock)
+        quotas = AccountQuotas(
+            lambda _: None, self.registry, catalog, WritesInFlight(ask_others=None)
+        )
         locks = LockedBuckets(self.ids, trusted_time, Metrics())
         merges = MergeRules(catalog, self.configurations, trusted_time, self.ids)
         return WritePath(catalog, quotas, locks, merges, self.clock)

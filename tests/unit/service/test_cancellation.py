@@ -82,9 +82,9 @@ def test_failed_upload_cancelled_during_cleanup_leaves_no_shards(run, cancels, f
 
 def test_account_quota_cancelled_during_release_still_releases(run, cancels):
     async def story(world):
-        gate, writes = Gate(), WritesInFlight()
-        quotas = AccountQuotas(lambda _: Quota(100), world.registry, world.catalog, world.clock)
-        quotas.under_way = SimpleNamespace(begin=writes.begin, end=gate.before(writes.end))
+        gate, writes = Gate(), WritesInFlight(ask_others=None)
+        proxy = SimpleNamespace(begin=writes.begin, end=gate.before(writes.end))
+        quotas = AccountQuotas(lambda _: Quota(100), world.registry, world.catalog, proxy)
         bucket = await world.bucket()
         await gate.cancel_at(quotas.reserve(bucket, 1, fail), cancels)
         assert await writes.begin(bucket.owner, "next", 0) == (0, 0)
@@ -94,10 +94,10 @@ def test_account_quota_cancelled_during_release_still_releases(run, cancels):
 
 def test_spread_write_cancelled_during_release_still_releases(run, cancels):
     async def story(world):
-        gate, writes = Gate(), WritesInFlight()
+        gate, writes = Gate(), WritesInFlight(ask_others=None)
         writes.end = gate.before(writes.end)
         catalog = CommandPipeline(
-            world.plain_catalog, FeatureGate(world.control), world.ids, lambda: writes
+            world.plain_catalog, FeatureGate(world.control), world.ids, writes
         )
         catalog.partition_states = fail
         bucket = replace(bucket_record(1), spread=4)

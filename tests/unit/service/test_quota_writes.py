@@ -13,12 +13,12 @@ import pytest
 
 from objstore.model.errors import QuotaExceeded, Unavailable
 from objstore.model.objects import Quota, Usage
+from objstore.rpc.router import Router
 from objstore.service import writes_in_flight as writes_under_way
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.quota_writes import WRITES, register_quota_writes
+from objstore.service.quota_writes import WRITES, cluster_writes
 from tests.kit.catalogues.commands import OWNER, bucket_record
 from tests.kit.fakes.peer_nodes import SetClock
-from tests.kit.fakes.router_client import router_with
 
 LIMIT = 1_000
 
@@ -39,21 +39,21 @@ class Nodes:
         self.held = Counter()
         self.questions = 0
         self.is_cut = False
-        self.routers = {}
+        self.routers, self.trackers = {}, {}
         self.quotas = [self._open(number) for number in range(count)]
 
     def _open(self, own):
         self.clock.now_ms += 100_000  # no two machines have the same time
         registry = SimpleNamespace(owned_by=self._owned_by)
         catalog = SimpleNamespace(usage=self._usage)
-        quotas = AccountQuotas(lambda _: self.quota, registry, catalog, self.clock)
         others = [
             _Peer(lambda *question, to=to, **_: self._call(to, *question))
             for to in range(len(self.buckets))
             if to != own
         ]
-        self.routers[own] = router_with(register_quota_writes, quotas, str(own), others)
-        return quotas
+        self.routers[own] = Router()
+        self.trackers[own] = cluster_writes(self.routers[own], str(own), others, self.clock.now())
+        return AccountQuotas(lambda _: self.quota, registry, catalog, self.trackers[own])
 
     async def pause(self):
         for _ in range(self.random.randrange(6)):
@@ -154,7 +154,7 @@ def test_a_node_that_cannot_be_asked_refuses_nobody():
 
     async def story():
         nodes = Nodes(2)
-        await nodes.quotas[1].own_writes.begin(OWNER, "lost", LIMIT)
+        await nodes.trackers[1].begin(OWNER, "lost", LIMIT)
         assert not await nodes.put(0, LIMIT)
         nodes.is_cut = True
         assert await nodes.put(0, LIMIT)
@@ -167,7 +167,7 @@ def test_questions_are_understood_by_other_versions():
 
     async def story():
         nodes = Nodes(2)
-        await nodes.quotas[1].own_writes.begin(OWNER, "w", 5)
+        await nodes.trackers[1].begin(OWNER, "w", 5)
         asked = msgspec.msgpack.encode([OWNER, [2**62, "0"], False])
         assert msgspec.msgpack.decode(await nodes.routers[1].handle(WRITES.name, asked)) == [5, 1]
 

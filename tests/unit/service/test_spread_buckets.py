@@ -35,10 +35,10 @@ class Process:
     def __init__(self, world, draw=None, *, commands=None, in_flight=None):
         self._store, self._draw, self.commands = world.plain_catalog._stores.at(0), draw, commands
         self.reader, self.writer = self._store.reader, self
-        catalog, in_flight = SqlCatalog([self]), in_flight or WritesInFlight()
+        catalog, in_flight = SqlCatalog([self]), in_flight or WritesInFlight(ask_others=None)
         self.registry = BucketRegistry(world.plain_control, catalog, world.ids)
         gate = FeatureGate(world.plain_control)
-        self.catalog = CommandPipeline(catalog, gate, world.ids, lambda: in_flight)
+        self.catalog = CommandPipeline(catalog, gate, world.ids, in_flight)
         self._ids = world.ids
 
     async def submit(self, partition, command):
@@ -180,7 +180,11 @@ def test_only_a_committed_deletion_aborts_uploads(run):
 @pytest.mark.parametrize("is_one_partition", [False, True])
 def test_concurrent_writers_fill_a_quota_exactly(run, quota, is_one_partition):
     async def story(world):
-        bucket, draw, in_flight = await new_bucket(world), random.Random(1), WritesInFlight()
+        bucket, draw, in_flight = (
+            await new_bucket(world),
+            random.Random(1),
+            WritesInFlight(ask_others=None),
+        )
         slot = partial(partition_of, bucket.bucket_id, SPREAD)
         keys = [b"%d" % number for number in range(200)]
         keys = [key for key in keys if not is_one_partition or slot(key) == slot(b"0")][:30]
@@ -200,7 +204,7 @@ def test_concurrent_writers_fill_a_quota_exactly(run, quota, is_one_partition):
 
 def test_earlier_write_that_fails_does_not_use_up_the_quota(run):
     async def story(world):
-        bucket, in_flight = await new_bucket(world), WritesInFlight()
+        bucket, in_flight = await new_bucket(world), WritesInFlight(ask_others=None)
         put = partial(Process(world, in_flight=in_flight).put, bucket, quota=Quota(bytes_max=100))
         too_large, fitting = await asyncio.gather(
             put(b"a", 101), put(b"b", 100), return_exceptions=True

@@ -19,6 +19,7 @@ from objstore.model.instant import Instant
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
 from objstore.service.ports import Ids
+from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.catalogues.commands import bucket_record
 
 
@@ -34,6 +35,7 @@ def test_bucket_change_is_visible_to_another_gateway(tmp_path) -> None:
                 ensure_current=serving_check(control, None),
                 catalog=SqlCatalog([store]),
                 data=None,
+                writes=WritesInFlight(ask_others=None),
                 ids=Ids(os.urandom),
                 clock=SystemClock(),
                 trusted_time=None,

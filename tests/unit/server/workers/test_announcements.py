@@ -16,7 +16,7 @@ def test_each_process_counts_what_the_others_have_begun() -> None:
     """Two that look at the same moment must not both find room for one; what a dead worker has begun takes none."""
 
     async def story() -> None:
-        owned = WritesInFlight()
+        owned = WritesInFlight(ask_others=None)
         main = RouterClient(router_with(register_announcements, owned))
         one, two = (AnnouncedWrites(main, name) for name in ("w-1", "w-10"))
         assert await owned.begin(ANN, "1", 5) == (0, 0)
