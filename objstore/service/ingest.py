@@ -25,12 +25,12 @@ from objstore.model.limits import MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody, InlineBody
 from objstore.model.stored_form import Compression
-from objstore.replication.body_reader import BodyReader, with_head
+from objstore.replication.body_reader import BodyReader, PieceReader, pieces_of, with_head
 from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.compression_policy import CompressionPolicy
-from objstore.service.ports import BodyDigests, BodySource, Buffer
+from objstore.service.ports import BodyDigests, BodySource
 from objstore.tasks import shielded
 
 __all__ = ["DISCARD_S", "Ingest", "Ingested", "is_rejection"]
@@ -40,6 +40,8 @@ _NEVER_TAKEN: Final = (SlowDown, StorageFull)
 _ENCRYPTING_BYTES: Final = 5 * MIB // 4
 """The plaintext that an encrypted upload holds beside its blocks."""
 _PREFETCHED_BLOCKS: Final = 16
+_OVERHEAD_RATIO_MAX: Final = 3
+"""Bounds the space per byte of a ring's scheme for short bodies, relative to that for longer ones. Four copies to 8+3 is 2.91."""
 DISCARD_S: Final = 5.0
 """How long a rejected request waits for the deletion of its data before it leaves that to the sweep."""
 
@@ -98,7 +100,7 @@ class Ingest:
         """Return the length from `length` to `original` that takes the least space on the drives.
 
         Short bodies get a scheme with more overhead. With 4+2, 500 KiB become three copies, which exceed the shards of 600 KiB.
-        After a transition or with more drives, a byte can cost almost three times as much, and the length must be safe then too.
+        After a transition or with more drives, the difference can be greater, and the length must be safe then too.
         """
         data, thresholds = self.data, self.data.scheme_thresholds
         stored = stored_size if is_encrypted else int
@@ -106,7 +108,8 @@ class Ingest:
         if stored(length) >= max(thresholds):
             return length
         lengths = [length, *(min(one, original) for one in thresholds if one > length)]
-        safe = [one for one in lengths if stored(one) >= own_threshold or 3 * one <= original]
+        always_safe = original // _OVERHEAD_RATIO_MAX
+        safe = [one for one in lengths if stored(one) >= own_threshold or one <= always_safe]
         return min(safe, key=lambda one: data.physical_bytes(stored(one), is_reduced=is_reduced))
 
     async def discard(self, extent: Extent) -> None:
@@ -150,7 +153,7 @@ class _Ingestion(msgspec.Struct):
         if head is not None and max(len(head), encoder.original_bytes if encoder else 0) <= limit:
             body, digests = InlineBody(bytes(head)), await source.finish()
         else:
-            rest = stored if head is None else _Continued(head, stored)
+            rest = stored if head is None else PieceReader(None, pieces_of([head]), stored)
             body, digests = await self._write(await self._measured(rest) if encoder else rest)
         etag = digests.md5.hex() if key is None else key.etag(digests.md5)
         return Ingested(body, digests, etag, salt, encoder.compression if encoder else None)
@@ -205,19 +208,3 @@ async def _prefetch_rest(
 ) -> bool:
     """A compressed block can need any amount of input. So it depends on the client's pace until the whole body has arrived."""
     return reader.unread <= _PREFETCHED_BLOCKS * size and await prefetch(reader.unread)
-
-
-class _Continued:
-    """A body of unknown size whose first bytes have already been read."""
-
-    size: Final = None
-
-    def __init__(self, head: Buffer, rest: BodyReader) -> None:
-        self._head = memoryview(head)
-        self._rest = rest
-
-    async def read_into(self, buffer: memoryview) -> int:
-        head, self._head = self._head[: len(buffer)], self._head[len(buffer) :]
-        count = len(head)
-        buffer[:count] = head
-        return count + await self._rest.read_into(buffer[count:]) if count < len(buffer) else count

@@ -7,7 +7,9 @@ import hashlib
 import json
 from contextlib import suppress
 from functools import partial
+from itertools import product
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -19,8 +21,9 @@ from objstore.integrity.store_check import check_store
 from objstore.jobs import compress
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB, MIB
-from objstore.replication.scheme import Schemes, scheme_for
-from objstore.service import linked_copies
+from objstore.replication import layouts
+from objstore.replication.scheme import Schemes, scheme_for, schemes_of
+from objstore.service import ingest, linked_copies
 from objstore.service.compression import savings
 from objstore.service.compression.rewrite import BodyCompressor
 from objstore.storage.format import decode_prefix
@@ -436,6 +439,27 @@ def test_a_length_is_safe_for_every_later_class_and_code(run):
                     assert after <= before
 
     run(story)
+
+
+def test_no_ring_exceeds_the_overhead_ratio_that_padding_assumes():
+    shapes = [(width, width, 0) for width in range(1, 17)] + [
+        (narrow, wide, parity)
+        for narrow in range(layouts.NODES_MIN, layouts._MEDIUM_WIDTH_MAX + 1)
+        for wide in range(layouts.NODES_MIN, layouts._WIDTH_MAX + 1)
+        for parity in range(1, wide)
+    ]
+    for (narrow, wide, parity), tolerance, is_reduced in product(shapes, (1, 2), (False, True)):
+        widest = SimpleNamespace(width=wide)
+        ring = SimpleNamespace(
+            width=narrow, widest=widest, parity=parity, drive_tolerance=tolerance
+        )
+        schemes = [
+            schemes_of(ring).for_size(size, is_reduced=is_reduced) for size in (1, 256 * KIB, MIB)
+        ]
+        small, medium, large = (one.width / one.k for one in schemes)
+        assert max(small / medium, small / large, medium / large) <= ingest._OVERHEAD_RATIO_MAX, (
+            ring
+        )
 
 
 def test_server_settings_and_denies_bind_administrators(run, monkeypatch):

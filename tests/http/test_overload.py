@@ -13,6 +13,7 @@ import socket
 import pytest
 import uvloop
 
+from objstore.api.spool import Spool
 from objstore.model.limits import KIB, MIB
 from objstore.scheduling.memory import Use
 from objstore.scheduling.ticket import Ticket
@@ -20,6 +21,7 @@ from objstore.server.http.listener import Listener
 from objstore.server.process.memory_plan import plan_memory
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.wire import rendered
+from tests.kit.contents import letters
 from tests.kit.waiting import until
 
 DATA = random.Random(1).randbytes(9 * MIB)
@@ -126,6 +128,43 @@ def test_slow_uploads_hold_up_nobody_and_are_stored_whole(serve, directories, he
         assert (await web.ask("HEAD", "/box/slow-0")).status == 404
 
     serve(story, directories)
+
+
+@pytest.mark.parametrize("use", [Use.SERVER, Use.CLIENT], ids=["spooled", "too-long-to-spool"])
+def test_a_slow_compressed_upload_takes_no_server_memory_while_it_waits(serve, monkeypatch, use):
+    """Its first block needs more than a block of input."""
+    if use is Use.CLIENT:
+        monkeypatch.setattr("objstore.service.ingest._PREFETCHED_BLOCKS", 1)
+    text, blocks, reserve_block = letters(MIB) * 6, [], Ticket.reserve_block
+
+    async def record(ticket, size, body_bytes):
+        blocks.append(await reserve_block(ticket, size, body_bytes))
+        return blocks[-1]
+
+    async def story(server):
+        web, memory = server.web, server.scheduler.memory
+        assert (await web.ask("PUT", "/_/api/v1/compression", body=b'{"mode": "on"}')).status == 200
+        others = memory.hold("others", Use.SPARE)
+        others.resize(int(memory.total_bytes * Use.SPARE.value))
+        request = rendered(web.signed("PUT", "/box/slow", (), (), text))
+        reader, writer = await server.send(request[:-KIB])
+        await until(lambda: blocks or max(spooled, default=0) > len(text) - MIB // 2)
+        assert (memory._server_bytes, bool(blocks)) == (0, use is Use.CLIENT)
+        writer.write(request[-KIB:])
+        assert (await response(reader))[0] == 200
+        assert blocks[0]._key[1] == use.value
+        others.release()
+        assert (await web.ask("GET", "/box/slow")).body == text
+
+    spooled, append = [], Spool.append
+
+    async def measure(spool, data):
+        spooled.append(len(spool) + len(data))
+        return await append(spool, data)
+
+    monkeypatch.setattr(Ticket, "reserve_block", record)
+    monkeypatch.setattr(Spool, "append", measure)
+    serve(story)
 
 
 def test_stalled_downloads_leave_memory_and_connections_for_others(serve):
