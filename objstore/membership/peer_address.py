@@ -19,7 +19,10 @@ __all__ = ["bind_peer_address"]
 
 _RETRY_S: Final = 1.0
 _DEBIAN_HOST: Final = "127.0.1.1"
-_OWN_ADDRESS: Final = "set --peer-address to an address of this machine that no other node uses"
+_OWN_ADDRESS: Final = (
+    "free the port, or choose another address of this machine: `serve` takes it from --peer-address, "
+    "and `server` derives it from the host and port of this node's URL"
+)
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -40,7 +43,7 @@ async def bind_peer_address(text: str, on_wait: Callable[[str], None]) -> list[s
                 message = error.causes[0] if isinstance(error, StartupError) else error
                 raise StartupError(f"peer_address: {message}", next_step=_OWN_ADDRESS) from error
         on_wait(
-            f"waiting for {address.host}, the name in --peer-address, which {cause}: "
+            f"waiting for {address.host}, the name in this node's peer address, which {cause}: "
             "check its spelling, DNS and /etc/hosts"
         )
         await asyncio.sleep(_RETRY_S)

@@ -332,7 +332,7 @@ def test_a_node_waits_for_its_own_name_and_accepts_debians_entry(play_nodes, dns
         )
 
         async def publish_name():
-            await until(lambda: "store-1, the name in --peer-address" in readiness.step)
+            await until(lambda: "store-1, the name in this node's peer address" in readiness.step)
             assert "does not resolve" in readiness.step
             dns["store-1"] = ["198.51.100.77"]
             await until(lambda: "an address that this machine does not have" in readiness.step)
