@@ -90,7 +90,6 @@ def activity_operation(activity: JobActivity) -> Operation:
         path="activity",
         summary="Get the status of repair, rebalancing and other background jobs.",
         serve=serve,
-        response=Activity,
         action="objstore:GetActivity",
     )
 
@@ -117,8 +116,6 @@ def resume_operation(pauses: Pauses) -> Operation:
         path="resume",
         summary="Resume lifecycle, replication or notifications in a store that was restored from a backup.",
         serve=resume,
-        request=JobsToResume,
-        response=PausedJobs,
         action="objstore:ChangeCluster",
     )
 
@@ -143,7 +140,6 @@ def throttle_operations(control: ControlStore) -> Iterator[Operation]:
         path="throttle",
         summary="Get the throttle of repair, rebuild and rebalance.",
         serve=get,
-        response=HealingThrottle,
         action="objstore:GetCluster",
     )
     yield Operation(
@@ -151,7 +147,5 @@ def throttle_operations(control: ControlStore) -> Iterator[Operation]:
         path="throttle",
         summary="Set the throttle of repair, rebuild and rebalance.",
         serve=put,
-        request=HealingThrottle,
-        response=HealingThrottle,
         action="objstore:ChangeCluster",
     )

@@ -121,23 +121,18 @@ class BucketReplicationApi:
             path="buckets/{bucket}/replication",
             summary="Get the backlog and the failures of each replication destination.",
             serve=self._status,
-            request=ReplicatedBucket,
-            response=ReplicationReport,
         )
         yield Operation(
             method="POST",
             path="buckets/{bucket}/replication/resync",
             summary="Send every version that the rules cover and a destination lacks.",
             serve=self._resync,
-            request=ResyncRequest,
         )
         yield Operation(
             method="GET",
             path="buckets/{bucket}/replication/targets",
             summary="List the targets that a bucket may replicate to.",
             serve=self._list_targets,
-            request=ReplicatedBucket,
-            response=ReplicationTargets,
         )
 
     async def _status(

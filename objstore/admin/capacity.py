@@ -99,7 +99,6 @@ def capacity_operation(
         path="capacity",
         summary="Get the filesystem space and the logical and physical size of the stored objects.",
         serve=serve,
-        response=Capacity,
         action="objstore:GetCluster",
         is_long=True,
     )

@@ -113,27 +113,18 @@ class ChangeFeedApi:
             path="buckets/{bucket}/changes",
             summary="Get the changes of a bucket after a token, optionally waiting for the first one.",
             serve=self._changes,
-            request=ChangesRequest,
-            response=Changes,
             is_long=True,
         )
-        for method, summary, serve, request in (
-            (
-                "GET",
-                "Get the change feed setting and the change log's status.",
-                self._get,
-                FeedBucket,
-            ),
-            ("PUT", "Enable the change feed permanently.", self._put, FeedRetention),
-            ("DELETE", "Disable the change feed.", self._delete, FeedBucket),
+        for method, summary, serve in (
+            ("GET", "Get the change feed setting and the change log's status.", self._get),
+            ("PUT", "Enable the change feed permanently.", self._put),
+            ("DELETE", "Disable the change feed.", self._delete),
         ):
             yield Operation(
                 method=method,
                 path="buckets/{bucket}/change-feed",
                 summary=summary,
                 serve=serve,
-                request=request,
-                response=FeedStatus,
                 action="" if method == "GET" else _MANAGE,
             )
 

@@ -50,7 +50,6 @@ def clock_operations(guard: ClockGuard) -> Iterator[Operation]:
         path="clock",
         summary="Compare the system clock with the trusted time of object lock and lifecycle rules.",
         serve=get,
-        response=ClockStatus,
         action="objstore:GetCluster",
     )
     yield Operation(
@@ -58,6 +57,5 @@ def clock_operations(guard: ClockGuard) -> Iterator[Operation]:
         path="clock/accept",
         summary="Make every node trust its system clock after a jump.",
         serve=accept,
-        response=ClockStatus,
         action="objstore:ChangeCluster",
     )

@@ -142,15 +142,14 @@ class CompressionApi:
         self._runs = runs
 
     def operations(self) -> Iterator[Operation]:
-        store, bucket = StoreCompression, BucketCompression
-        for route, serve, request, response, summary in (
-            ("GET compression", self._store, CompressionPage, store, "Get the store's default for compression."),
-            ("PUT compression", self._set_default, CompressionDefault, store, "Set the store's default for compression."),
-            ("GET compression/bucket", self._get, CompressedBucket, bucket, "Get a bucket's compression setting and job."),
-            ("PUT compression/bucket", self._set, CompressionChange, bucket, "Set whether a bucket compresses new objects."),
-            ("GET compression/savings", self._savings, SavingsRequest, CompressionSavings, "Measure or predict the bytes saved."),
-            ("POST compression/job", self._start, CompressedBucket, bucket, "Start to compress a bucket's existing objects."),
-            ("DELETE compression/job", self._cancel, CompressedBucket, bucket, "Cancel the compression of existing objects."),
+        for route, serve, summary in (
+            ("GET compression", self._store, "Get the store's default for compression."),
+            ("PUT compression", self._set_default, "Set the store's default for compression."),
+            ("GET compression/bucket", self._get, "Get a bucket's compression setting and job."),
+            ("PUT compression/bucket", self._set, "Set whether a bucket compresses new objects."),
+            ("GET compression/savings", self._savings, "Measure or predict the bytes saved."),
+            ("POST compression/job", self._start, "Start to compress a bucket's existing objects."),
+            ("DELETE compression/job", self._cancel, "Cancel the compression of existing objects."),
         ):  # fmt: skip
             method, path = route.split()
             action = _GET if method == "GET" else _MANAGE
@@ -159,8 +158,6 @@ class CompressionApi:
                 path=path,
                 summary=summary,
                 serve=serve,
-                request=request,
-                response=response,
                 action=action,
             )
 

@@ -81,8 +81,6 @@ def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
         path="drives/retire",
         summary="Move all data off a drive without a replacement, or use a retired drive again.",
         serve=serve,
-        request=RetireRequest,
-        response=RetirePlan,
         action="objstore:ChangeCluster",
     )
 

@@ -70,7 +70,5 @@ def history_operation(recorder: Recorder, address: str) -> Operation:
         path="metrics",
         summary="Get requests, traffic and filesystem usage for the last hour, day or month.",
         serve=serve,
-        request=HistoryAsked,
-        response=History,
         action="objstore:GetMetrics",
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 from urllib.parse import unquote
 
 from objstore.admin.operation import Operation
@@ -32,18 +32,16 @@ def iam_operations(
                 path=f"{service}/{name}",
                 summary=summary,
                 serve=_server(f"{service}:{name}", handler, directory),
-                request=dict[str, Any],
-                response=dict[str, Any],
             )
 
 
 def _server(
     action: str, handler: Handler, directory: Directory
 ) -> Callable[[AdminPrincipal, Any], Awaitable[Any]]:
-    async def serve(principal: AdminPrincipal, document: Mapping[str, Any]) -> Any:
+    async def serve(principal: AdminPrincipal, document: dict[str, Any]) -> dict[str, Any]:
         call = principal.to_iam(dict(flattened(document)))
         await require(call, directory, action)
-        return _readable(await handler(call))
+        return cast("dict[str, Any]", _readable(await handler(call)))
 
     return serve
 

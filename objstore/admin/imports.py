@@ -55,7 +55,6 @@ def import_operations(reports: ImportReports, clock: Clock) -> Iterator[Operatio
         path="imports",
         summary="List the progress of imports into this store.",
         serve=get,
-        response=ImportList,
         action="objstore:ListImports",
     )
     yield Operation(
@@ -63,7 +62,6 @@ def import_operations(reports: ImportReports, clock: Clock) -> Iterator[Operatio
         path="imports/{id}",
         summary="Report the progress of an import.",
         serve=put,
-        request=ImportReport,
         action="objstore:ReportImport",
     )
     yield Operation(
@@ -71,6 +69,5 @@ def import_operations(reports: ImportReports, clock: Clock) -> Iterator[Operatio
         path="imports/{id}",
         summary="Remove the report of an import. This does not stop the importer.",
         serve=remove,
-        request=ImportName,
         action="objstore:ReportImport",
     )

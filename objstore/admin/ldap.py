@@ -76,23 +76,18 @@ class LdapApi:
             path="ldap/test",
             summary="Test the LDAP settings step by step, on each server.",
             serve=self._test,
-            request=LdapTestRequest,
-            response=LdapTestResult,
         )
         yield Operation(
             method="GET",
             path="ldap/policies",
             summary="List the policies attached to LDAP users and groups.",
             serve=self._list,
-            response=LdapPolicyList,
         )
         yield Operation(
             method="POST",
             path="ldap/policies",
             summary="Attach policies to an LDAP user or group, or detach them.",
             serve=self._change,
-            request=LdapPolicyChange,
-            response=LdapPolicyChanged,
         )
 
     async def _test(self, principal: AdminPrincipal, request: LdapTestRequest) -> LdapTestResult:

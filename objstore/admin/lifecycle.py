@@ -112,8 +112,6 @@ class LifecyclePreviews:
             path="lifecycle-preview",
             summary="Report what lifecycle rules would delete or transition, without changing anything.",
             serve=self._preview,
-            request=LifecyclePreviewRequest,
-            response=LifecyclePreview,
         )
 
     async def _preview(

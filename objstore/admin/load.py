@@ -84,8 +84,6 @@ def load_operation(
         path="load",
         summary="Get the tenants and buckets that cause the most load right now.",
         serve=serve,
-        request=LoadQuery,
-        response=Load,
         action="objstore:GetLoad",
     )
 

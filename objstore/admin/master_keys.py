@@ -93,7 +93,6 @@ class MasterKeysApi:
             path="master-keys",
             summary="List the master keys, with the state of Vault and of the rewrap job.",
             serve=self._list,
-            response=MasterKeys,
             action="objstore:ListMasterKeys",
         )
         yield Operation(
@@ -101,8 +100,6 @@ class MasterKeysApi:
             path="master-keys",
             summary="Create a master key.",
             serve=self._create,
-            request=MasterKeyName,
-            response=MasterKey,
             action="objstore:CreateMasterKey",
         )
         yield Operation(
@@ -110,8 +107,6 @@ class MasterKeysApi:
             path="master-keys/{name}/rotate",
             summary="Add a version to a master key, and start the rewrap job.",
             serve=self._rotate,
-            request=MasterKeyName,
-            response=MasterKey,
             action=_ROTATE,
         )
         yield Operation(
@@ -126,7 +121,6 @@ class MasterKeysApi:
             path="master-keys/protect",
             summary="Move the master keys to the configured secret key or Vault, and start the rewrap job.",
             serve=self._protect,
-            response=MasterKeys,
             action=_ROTATE,
         )
 

@@ -73,7 +73,6 @@ class NodesView:
             path="nodes",
             summary="Get the cluster nodes, the effect of another node failure, and rebalance progress.",
             serve=self.nodes,
-            response=Nodes,
             action="objstore:GetCluster",
         )
         yield Operation(
@@ -81,8 +80,6 @@ class NodesView:
             path="nodes",
             summary="Add, drain or remove a node, or throttle the rebalance. `is_trial` requests a dry run.",
             serve=self.change,
-            request=ChangeAsked,
-            response=Outlook,
             action="objstore:ChangeCluster",
         )
 

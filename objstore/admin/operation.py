@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import cached_property
+from inspect import signature
 from typing import Any
 
 import msgspec
@@ -17,7 +19,7 @@ class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """No parameters, or an empty response."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Operation:
     """An admin API route and its handler."""
 
@@ -26,10 +28,18 @@ class Operation:
     """Relative to `/api/v1/`; `{name}` is a parameter."""
     summary: str
     serve: Callable[[AdminPrincipal, Any], Awaitable[Any]]
-    request: type[Any] = Nothing
-    """The parameter type: the query string for GET and DELETE, otherwise the JSON body."""
-    response: type[Any] = Nothing
+    """A function or method, whose annotations declare the types of the request and the response."""
     action: str = ""
     """The store-wide permission that the caller needs. If empty, the handler authorizes the request."""
     is_long: bool = False
     """The handler is cancelled when the client disconnects."""
+
+    @cached_property
+    def request(self) -> Any:
+        """The parameter type: the query string for GET and DELETE, otherwise the JSON body."""
+        _principal, request = signature(self.serve, eval_str=True).parameters.values()
+        return request.annotation
+
+    @cached_property
+    def response(self) -> Any:
+        return signature(self.serve, eval_str=True).return_annotation

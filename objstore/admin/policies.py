@@ -67,15 +67,12 @@ class PolicyViews:
             path="bucket-access",
             summary="Get a bucket's policy and public access. Requires s3:GetBucketPolicy.",
             serve=self._bucket_access,
-            request=BucketAccessQuery,
-            response=BucketAccess,
         )
         yield Operation(
             method="GET",
             path="policy-warnings",
             summary="List the policies that the caller can read and that have unsupported parts.",
             serve=self._warnings,
-            response=PolicyWarnings,
             is_long=True,
         )
 

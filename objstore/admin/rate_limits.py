@@ -85,7 +85,6 @@ class RateLimitsApi:
             path="rate-limits",
             summary="List the rate limits of users, roles, accounts and buckets.",
             serve=self._list,
-            response=RateLimits,
             action="objstore:ListRateLimits",
         )
         yield Operation(
@@ -93,8 +92,6 @@ class RateLimitsApi:
             path="rate-limits",
             summary="Limit the requests or bytes per second of a user, role, account or bucket.",
             serve=self._put,
-            request=LimitChange,
-            response=SubjectLimit,
             action=_MANAGE,
         )
         yield Operation(
@@ -102,7 +99,6 @@ class RateLimitsApi:
             path="rate-limits",
             summary="Remove the rate limits of a user, role, account or bucket.",
             serve=self._delete,
-            request=LimitSubject,
             action=_MANAGE,
         )
 

@@ -59,8 +59,6 @@ class ReplicationVerifyApi:
             path="buckets/{bucket}/replication/verify",
             summary="Compare the next versions of a bucket with their replicas. This changes nothing.",
             serve=self._verify,
-            request=VerifyRequest,
-            response=VerificationStep,
             action="objstore:VerifyReplication",
             is_long=True,
         )

@@ -91,24 +91,18 @@ class ReportsApi:
             path="access-log",
             summary="Get the target of a bucket's access log, and the cause if its delivery fails.",
             serve=self._access_log,
-            request=ReportsRequest,
-            response=AccessLogStatus,
         )
         yield Operation(
             method="GET",
             path="inventories",
             summary="List the inventory configurations of a bucket with the status of their reports.",
             serve=self._list,
-            request=ReportsRequest,
-            response=InventoryStatuses,
         )
         yield Operation(
             method="POST",
             path="inventories/run",
             summary="Start an inventory report now, or retry a failing one.",
             serve=self._run,
-            request=InventoryRunRequest,
-            response=InventoryStatus,
         )
 
     async def _access_log(

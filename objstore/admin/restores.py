@@ -219,56 +219,42 @@ class RestoreViews:
             path="restores",
             summary="Start restoring a bucket, prefix or key to a point in time or a snapshot, or a dry run of that.",
             serve=self._start,
-            request=NewRestore,
-            response=Restore,
         )
         yield Operation(
             method="GET",
             path="restores",
             summary="List the running and recent restores of a bucket.",
             serve=self._list,
-            request=RestoreBucket,
-            response=Restores,
         )
         yield Operation(
             method="GET",
             path="restores/{id}",
             summary="Get the progress of a restore, with changed and failed keys.",
             serve=self._get,
-            request=RestoreNamed,
-            response=Restore,
         )
         yield Operation(
             method="DELETE",
             path="restores/{id}",
             summary="Cancel a restore. Keys that it has restored stay restored.",
             serve=self._cancel,
-            request=RestoreNamed,
-            response=Restore,
         )
         yield Operation(
             method="GET",
             path="deleted-keys",
             summary="List the deleted keys that a point-in-time restore can bring back.",
             serve=self._deleted,
-            request=DeletedKeysRequest,
-            response=DeletedKeys,
         )
         yield Operation(
             method="GET",
             path="restore-window",
             summary="Get the restore window of a bucket and the space that it takes.",
             serve=self._get_window,
-            request=RestoreBucket,
-            response=RestoreWindowStatus,
         )
         yield Operation(
             method="PUT",
             path="restore-window",
             summary="Set how long a bucket keeps overwritten and deleted objects for restores.",
             serve=self._put_window,
-            request=NewRestoreWindow,
-            response=RestoreWindowStatus,
         )
 
     async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:

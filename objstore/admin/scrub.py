@@ -126,7 +126,6 @@ class ScrubView:
             path="scrub",
             summary="Get the progress and the results of the scrub.",
             serve=self._status,
-            response=ScrubStatus,
             action="objstore:GetActivity",
         )
         yield Operation(
@@ -134,8 +133,6 @@ class ScrubView:
             path="scrub",
             summary="Start, pause, resume or cancel the scrub.",
             serve=self._command,
-            request=ScrubCommand,
-            response=ScrubStatus,
             action="objstore:ChangeCluster",
         )
         yield Operation(
@@ -143,8 +140,6 @@ class ScrubView:
             path="scrub/unrecoverable",
             summary="List the damaged objects that the scrub cannot repair.",
             serve=self._unrecoverable,
-            request=UnrecoverableQuery,
-            response=UnrecoverablePage,
             action="objstore:ExplainObject",
         )
         yield Operation(
@@ -152,8 +147,6 @@ class ScrubView:
             path="scrub/dismiss",
             summary="End the alarm for damaged versions that are no longer current.",
             serve=self._dismiss,
-            request=ScrubDismissal,
-            response=ScrubStatus,
             action="objstore:ChangeCluster",
         )
 

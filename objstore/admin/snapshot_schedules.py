@@ -74,23 +74,18 @@ class SnapshotSchedulesApi:
             path=path,
             summary="List the snapshot schedules of a bucket.",
             serve=self._list,
-            request=SnapshotBucket,
-            response=SnapshotSchedules,
         )
         yield Operation(
             method="PUT",
             path=f"{path}/{{name}}",
             summary="Add or replace a snapshot schedule.",
             serve=self._put,
-            request=NewSnapshotSchedule,
-            response=SnapshotSchedule,
         )
         yield Operation(
             method="DELETE",
             path=f"{path}/{{name}}",
             summary="Remove a snapshot schedule. Its snapshots stay.",
             serve=self._remove,
-            request=SnapshotScheduleNamed,
         )
 
     async def _list(self, principal: AdminPrincipal, request: SnapshotBucket) -> SnapshotSchedules:

@@ -139,39 +139,30 @@ class SnapshotsApi(NamedTuple):
             path=every,
             summary="Take a snapshot of a bucket.",
             serve=self._create,
-            request=NewSnapshot,
-            response=BucketSnapshot,
         )
         yield Operation(
             method="GET",
             path=every,
             summary="List the snapshots of a bucket with their sizes.",
             serve=self._list,
-            request=SnapshotBucket,
-            response=BucketSnapshots,
         )
         yield Operation(
             method="GET",
             path=one,
             summary="Get a snapshot by its name or ID.",
             serve=self._get,
-            request=SnapshotNamed,
-            response=BucketSnapshot,
         )
         yield Operation(
             method="DELETE",
             path=one,
             summary="Delete a snapshot, and the objects that only it keeps.",
             serve=self._delete,
-            request=SnapshotNamed,
         )
         yield Operation(
             method="GET",
             path=f"{one}/diff",
             summary="List the keys that differ between a snapshot and another one or the live bucket.",
             serve=self._diff,
-            request=SnapshotDiffAsked,
-            response=SnapshotDiff,
             is_long=True,
         )
         yield Operation(
@@ -179,8 +170,6 @@ class SnapshotsApi(NamedTuple):
             path=f"{one}/credentials",
             summary="Create read-only temporary credentials that are pinned to a snapshot.",
             serve=self._pin,
-            request=NewPinnedCredentials,
-            response=PinnedCredentials,
         )
 
     async def _create(self, principal: AdminPrincipal, request: NewSnapshot) -> BucketSnapshot:

@@ -113,7 +113,6 @@ class StoreView:
             path="cluster",
             summary="Get the drives, ring and health of the store.",
             serve=self._cluster,
-            response=Cluster,
             action="objstore:GetCluster",
         )
 

@@ -155,8 +155,6 @@ class TargetsApi:
             path="targets",
             summary="List the outbound targets with their status.",
             serve=self._list,
-            request=TargetQuery,
-            response=Targets,
             action="objstore:ListTargets",
         )
         yield Operation(
@@ -164,8 +162,6 @@ class TargetsApi:
             path="targets",
             summary="Add or replace an outbound target.",
             serve=self._add,
-            request=NewTarget,
-            response=TargetStatus,
             action=_MANAGE,
         )
         yield Operation(
@@ -173,8 +169,6 @@ class TargetsApi:
             path="targets/{name}/test",
             summary="Send a test event to a target, or check the keys of an S3 target.",
             serve=self._test,
-            request=TargetName,
-            response=TargetTest,
             action=_MANAGE,
         )
         yield Operation(
@@ -182,7 +176,6 @@ class TargetsApi:
             path="targets/{name}/skip",
             summary="Discard one event that a target rejects, so that the bucket's later events are sent.",
             serve=self._skip,
-            request=FailedEvent,
             action=_MANAGE,
         )
         yield Operation(
@@ -190,7 +183,6 @@ class TargetsApi:
             path="targets/{name}",
             summary="Remove a target. Buckets that use it keep their undelivered changes.",
             serve=self._remove,
-            request=TargetName,
             action=_MANAGE,
         )
         yield Operation(
@@ -198,8 +190,6 @@ class TargetsApi:
             path="buckets/{bucket}/notification-targets",
             summary="List the ARNs that a bucket's notification rules may name.",
             serve=self._of_bucket,
-            request=TargetBucket,
-            response=TargetArns,
         )
 
     async def _list(self, principal: AdminPrincipal, query: TargetQuery) -> Targets:

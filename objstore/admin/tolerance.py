@@ -41,7 +41,6 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
         path="tolerance",
         summary="Get the numbers of nodes, drives and zones that can be lost now.",
         serve=get,
-        response=FaultTolerance,
         action="objstore:GetCluster",
     )
     yield Operation(
@@ -49,7 +48,5 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
         path="tolerance",
         summary="Choose whether the store survives one loss or two, and what the data of a cluster survives.",
         serve=put,
-        request=ToleranceRequest,
-        response=TolerancePlan,
         action="objstore:ChangeCluster",
     )

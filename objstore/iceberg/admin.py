@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from functools import partial
+from functools import partial, wraps
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct, structs
 from starlette.types import Scope
 
 from objstore.admin.errors import ConsoleError
-from objstore.admin.operation import Operation
+from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.iceberg.client_settings import client_settings
 from objstore.iceberg.description import TableDescription, describe
@@ -118,50 +118,39 @@ class WarehousesApi:
             path="warehouses",
             summary="List the buckets that are Iceberg warehouses.",
             serve=self._list,
-            response=Warehouses,
         )
         yield Operation(
             method="GET",
             path=one,
             summary="Get a warehouse with its client settings, namespaces and table names.",
-            serve=partial(_translating, self._get),
-            request=WarehouseNamed,
-            response=WarehouseStatus,
+            serve=_translating(self._get),
         )
         yield Operation(
             method="PUT",
             path=one,
             summary="Make a bucket an Iceberg warehouse, or change its settings.",
-            serve=partial(_translating, self._put),
-            request=NewWarehouse,
-            response=WarehouseStatus,
+            serve=_translating(self._put),
         )
         yield Operation(
             method="DELETE",
             path=one,
             summary="Make a warehouse an ordinary bucket. Its objects and its catalog are kept.",
             serve=self._delete,
-            request=WarehouseNamed,
-            response=WarehouseRemoved,
         )
         yield Operation(
             method="GET",
             path=f"{one}/table",
             summary="Get the schema, partitioning, properties and snapshots of an Iceberg table.",
-            serve=partial(_translating, self._table),
-            request=WarehouseTableNamed,
-            response=TableDescription,
+            serve=_translating(self._table),
         )
         yield Operation(
             method="POST",
             path=f"{one}/rollback",
             summary="Start or continue the rollback of one Iceberg table to a bucket snapshot.",
-            serve=partial(_translating, self._roll_back),
-            request=NewTableRollback,
-            response=TableRollback,
+            serve=_translating(self._roll_back),
         )
 
-    async def _list(self, principal: AdminPrincipal, _: object) -> Warehouses:
+    async def _list(self, principal: AdminPrincipal, _: Nothing) -> Warehouses:
         found = [
             self._files(principal, one) async for one in self._registry.scan() if is_warehouse(one)
         ]
@@ -274,11 +263,13 @@ def _require_same_lifecycle(checked: BucketRecord, _: Warehouse, present: Bucket
         raise OperationAborted("The lifecycle rules of the bucket have just changed. Try again.")
 
 
-async def _translating(
-    serve: Callable[[AdminPrincipal, Any], Awaitable[Any]], principal: AdminPrincipal, request: Any
-) -> Any:
-    try:
-        return await serve(principal, request)
-    except CatalogError as error:
-        code = "AccessDenied" if error.status == 403 else error.type.removesuffix("Exception")
-        raise ConsoleError(error.status, code, error.message) from error
+def _translating(serve: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    @wraps(serve)
+    async def translated(principal: AdminPrincipal, request: Any) -> Any:
+        try:
+            return await serve(principal, request)
+        except CatalogError as error:
+            code = "AccessDenied" if error.status == 403 else error.type.removesuffix("Exception")
+            raise ConsoleError(error.status, code, error.message) from error
+
+    return translated

@@ -9,13 +9,14 @@ from objstore.admin.capacity import capacity_operation
 from objstore.admin.clock import clock_operations
 from objstore.admin.compression import CompressionApi
 from objstore.admin.drives import retire_operation
-from objstore.admin.explain import ExplainAsked, Explainer, Explanation
+from objstore.admin.explain import Explainer
 from objstore.admin.history import history_operation
 from objstore.admin.imports import import_operations
 from objstore.admin.ldap import LdapApi
 from objstore.admin.load import load_operation
 from objstore.admin.master_keys import MasterKeysApi
-from objstore.admin.operation import Operation
+from objstore.admin.operation import Nothing, Operation
+from objstore.admin.principal import AdminPrincipal
 from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
 from objstore.admin.store import HealthRequest, StoreView
@@ -48,6 +49,9 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     guard: ClockGuard,
     load: NodeLoad,
 ) -> Iterator[Operation]:
+    async def report(_principal: AdminPrincipal, request: HealthRequest) -> HealthReport:
+        return await health.report(is_brief=request.is_brief)
+
     store = StoreView(
         directories=backend.directories,
         inventory=backend.inventory,
@@ -62,9 +66,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         method="GET",
         path="health",
         summary="Get the health report of the whole store.",
-        serve=lambda _principal, request: health.report(is_brief=request.is_brief),
-        request=HealthRequest,
-        response=HealthReport,
+        serve=report,
         action="objstore:GetCluster",
     )
     yield _rejections(path)
@@ -109,8 +111,6 @@ def _explain(backend: Backend, path: RequestPath) -> Operation:
         path="explain",
         summary="Get an object's placement: hash, partitions, drives and shard states.",
         serve=explainer.explain,
-        request=ExplainAsked,
-        response=Explanation,
         action="objstore:ExplainObject",
     )
 
@@ -126,11 +126,13 @@ def _compression(path: RequestPath) -> CompressionApi:
 
 
 def _rejections(path: RequestPath) -> Operation:
+    async def serve(_principal: AdminPrincipal, _request: Nothing) -> Rejections:
+        return await path.gateway.refused.rejected.gather()
+
     return Operation(
         method="GET",
         path="rejected-requests",
         summary="List the recent requests of all nodes that got status 400 or 501.",
-        serve=lambda _principal, _request: path.gateway.refused.rejected.gather(),
-        response=Rejections,
+        serve=serve,
         action="objstore:ListRejectedRequests",
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import wraps
 from urllib.parse import quote
 
 import pytest
@@ -132,7 +133,7 @@ def test_a_server_fault_returns_a_request_id_and_logs_the_cause(run, monkeypatch
     async def fail(*_):
         raise Unavailable("/mnt/secret does not answer")
 
-    monkeypatch.setattr(BucketViews, "list", fail)
+    monkeypatch.setattr(BucketViews, "list", wraps(BucketViews.list)(fail))
 
     async def story(web):
         browser = await signed_in(web)

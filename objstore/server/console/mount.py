@@ -15,7 +15,7 @@ from objstore import __version__
 from objstore.admin.api import AdminApi
 from objstore.admin.body import read_body
 from objstore.admin.bucket_replication import BucketReplicationApi
-from objstore.admin.buckets import Buckets, BucketsAsked, BucketViews, MayAnswers, MayAsked
+from objstore.admin.buckets import BucketViews
 from objstore.admin.changes import ChangeFeedApi
 from objstore.admin.connection import host_name
 from objstore.admin.errors import ConsoleError
@@ -27,7 +27,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.admin.replication_verify import ReplicationVerifyApi
 from objstore.admin.reports import ReportsApi
 from objstore.admin.responses import JsonResponse
-from objstore.admin.shares import NewShare, ShareNamed, Shares, ShareViews, ShownShare
+from objstore.admin.shares import ShareViews
 from objstore.admin.snapshot_schedules import SnapshotSchedulesApi
 from objstore.admin.snapshots import SnapshotsApi
 from objstore.api.app import NodeApp
@@ -41,7 +41,7 @@ from objstore.console import API_PATH
 from objstore.console.app import console_app
 from objstore.console.cookies import Cookies
 from objstore.console.middleware import ConsoleMiddleware
-from objstore.console.object_search import Found, ObjectSearch, SearchAsked
+from objstore.console.object_search import ObjectSearch
 from objstore.console.openid import OpenId
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import Sessions
@@ -153,24 +153,18 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         path="buckets",
         summary="List buckets with their usage, quota and public access.",
         serve=buckets.list,
-        request=BucketsAsked,
-        response=Buckets,
     )
     yield Operation(
         method="POST",
         path="may",
         summary="Check the caller's permissions on buckets and objects.",
         serve=buckets.may,
-        request=MayAsked,
-        response=MayAnswers,
     )
     yield Operation(
         method="GET",
         path="search",
         summary="Search the objects under a prefix by name, sorted by name, date or size.",
         serve=search.search,
-        request=SearchAsked,
-        response=Found,
         is_long=True,
     )
     yield LifecyclePreviews(
@@ -227,22 +221,18 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
         path="shares",
         summary="List share links.",
         serve=shares.list_active,
-        response=Shares,
     )
     yield Operation(
         method="POST",
         path="shares",
         summary="Create a share link (presigned URL) for an object that the caller can read.",
         serve=shares.create,
-        request=NewShare,
-        response=ShownShare,
     )
     yield Operation(
         method="DELETE",
         path="shares/{id}",
         summary="Revoke a share link.",
         serve=shares.revoke,
-        request=ShareNamed,
     )
 
 

@@ -14,13 +14,13 @@ class Named(msgspec.Struct, forbid_unknown_fields=True):
     times: int = 1
 
 
-async def serve(_principal, asked):
+async def serve(_principal: object, asked: Named) -> dict:
     return {"id": asked.id, "times": asked.times}
 
 
 ROWS = [
-    Operation(method="DELETE", path="links/{id}", summary="", serve=serve, request=Named),
-    Operation(method="POST", path="links", summary="", serve=serve, request=Named),
+    Operation(method="DELETE", path="links/{id}", summary="", serve=serve),
+    Operation(method="POST", path="links", summary="", serve=serve),
 ]
 
 
