@@ -196,7 +196,7 @@ def parse_arguments() -> argparse.Namespace:
     if args.minio:
         needed += [str(args.minio.absolute()), "ip", "go"]
         needed += ["etcd"] if any(shape.nodes > 1 for shape in args.layout) else []
-    if missing := [program for program in needed if not shutil.which(program)]:
+    if missing := [name for name in needed if not shutil.which(name, path=sdk_servers.SEARCH_PATH)]:
         parser.error(f"cannot find {', '.join(missing)}")
     return args
 

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import resource
 import signal
 import subprocess
@@ -419,9 +418,6 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stop the servers as on Ctrl-C.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if "cluster" in args.layout:
-        os.environ["PATH"] += (
-            f":{Path(__file__).resolve().parents[1] / '.tools/bin'}"  # `make etcd`
-        )
         isolate_network()
     products = [
         Product("MinIO", args.minio.absolute(), [])

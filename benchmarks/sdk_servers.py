@@ -36,6 +36,8 @@ PEER_ADDRESSES = (f"127.0.1.{number}" for number in range(1, 255))
 IDLE_WINDOW_S = 0.05
 IDLE_WINDOWS_MAX = 40
 IDLE_SHARE = 0.1
+SEARCH_PATH = f"{os.environ['PATH']}:{Path(__file__).resolve().parents[1] / '.tools/bin'}"
+"""Includes the directory into which `make etcd` downloads."""
 ENVIRONMENT = {
     "OBJSTORE_ROOT_ACCESS_KEY": ACCESS_KEY,
     "OBJSTORE_ROOT_SECRET_KEY": SECRET_KEY,
@@ -197,7 +199,7 @@ def launch(commands: list[list], environment: dict[str, str], home: Path) -> sub
     with (home / "log").open("ab") as log:
         return subprocess.Popen(
             ["sh", "-c", " & ".join([*lines[1:], f"exec {lines[0]}"])],
-            env=environment | {"PATH": os.environ["PATH"], "HOME": str(home)},
+            env=environment | {"PATH": SEARCH_PATH, "HOME": str(home)},
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
