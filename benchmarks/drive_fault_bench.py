@@ -1,4 +1,4 @@
-"""The longest pause of a client while one directory fails and recovers: the table in docs/limits.md. Needs root.
+"""The longest pause of a client while one directory fails and recovers, for docs/limits.md. Needs root.
 
     PYTHONPATH=. python benchmarks/drive_fault_bench.py [--directories 3] [--fault hanging]
 

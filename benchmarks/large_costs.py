@@ -43,7 +43,7 @@ def _idle_rate(store: LargeStore, probe: Callable[[], object] = int) -> float:
     return sorted(rates)[1]
 
 
-def _disk_bytes(folder: Path) -> int:
+def disk_bytes(folder: Path) -> int:
     """Count a file with several hard links once."""
     blocks = {}
     for parent, folders, files in os.walk(folder):
@@ -62,7 +62,7 @@ def _back_up(store: LargeStore, idle_rate: float) -> Backup:
     if result.exit_code:
         raise RuntimeError(f"backup exited with {result.exit_code}:\n{result.output[-2000:]}")
     nodes_s = store.used_s() - before_s - idle_rate * seconds
-    return Backup(result.cpu_s + nodes_s, seconds, _disk_bytes(target))
+    return Backup(result.cpu_s + nodes_s, seconds, disk_bytes(target))
 
 
 class BackupCost:

@@ -120,7 +120,7 @@ def iceberg_section() -> list[str]:
         "for tables and views, with vended credentials.",
         f"**{counts[PASSED]} of {counts.total()} tests pass.** {counts[SKIPPED]} are skipped:",
         "the kit disables one, and the others need a namespace without a name.",
-        "PyIceberg 0.12's `tests/integration/test_catalog.py` passed its 40 tests in a manual run.",
+        "PyIceberg 0.12's `tests/integration/test_catalog.py` passed in a manual run.",
         *("", "| Tests | Reason |", "|---|---|"),
         *(
             f"| {sum(map(reason.fits, failed))} | {reason.text} |"
