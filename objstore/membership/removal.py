@@ -19,6 +19,7 @@ from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.membership import (
     list_members,
     member_nodes,
+    persist_commits,
     quorum_read,
     remove_member,
     step_down,
@@ -101,6 +102,10 @@ class EtcdMembership:
             for member in gone:
                 is_sent = True
                 await remove_member(client, member)
+            voters = [each for each in members if each not in gone and not each.is_learner]
+            if len(voters) == 1:
+                # After a crash it would wait for the removed member, also if an earlier attempt removed that.
+                await persist_commits(client)
         except Unavailable as error:
             if is_sent and not any(words in str(error) for words in _REJECTIONS):
                 raise
@@ -111,10 +116,4 @@ class EtcdMembership:
             ) from error
         finally:
             client.close()
-        return tuple(
-            sorted(
-                each.name or each.urls[0]
-                for each in members
-                if each not in gone and not each.is_learner
-            )
-        )
+        return tuple(sorted(each.name or each.urls[0] for each in voters))

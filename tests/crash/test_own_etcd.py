@@ -122,7 +122,19 @@ def test_failed_joins_leave_a_single_member_alone_and_later_ones_succeed(
     asyncio.run(inside())
 
 
-def test_the_last_member_survives_a_crash_just_after_the_others_were_removed(program, tmp_path):
+@pytest.mark.parametrize("loses_responses", [False, True])
+def test_the_last_member_survives_a_crash_just_after_the_others_were_removed(
+    program, tmp_path, monkeypatch, loses_responses
+):
+    async def write_without_response(client, path, *arguments, write=EtcdClient.write):
+        response = await write(client, path, *arguments)
+        if path.endswith("/member/remove"):
+            raise Unavailable("the outcome is unknown")
+        return response
+
+    if loses_responses:
+        monkeypatch.setattr(EtcdClient, "write", write_without_response)
+
     async def scenario():
         async with EtcdNodes(program, tmp_path, 3) as cluster:
             last, *others = cluster.nodes
@@ -130,7 +142,11 @@ def test_the_last_member_survives_a_crash_just_after_the_others_were_removed(pro
                 await member.serving.wait()
             cluster.removed.update(others)
             for node in others:
-                await patiently(partial(EtcdMembership(cluster.settings).resign, node))
+                membership = EtcdMembership(cluster.settings)
+                try:
+                    await membership.resign(node)
+                except (Unavailable, InvalidArgument):  # A removed member cannot step down again.
+                    await patiently(partial(membership.remove, str(node)))
                 await cluster.kill(node)
             await cluster.kill(last)
             await asyncio.wait_for(cluster.start(last).serving.wait(), 60)

@@ -35,6 +35,7 @@ __all__ = [
     "is_postponed",
     "list_members",
     "member_nodes",
+    "persist_commits",
     "promote",
     "quorum_read",
     "remove_abandoned_learners",
@@ -128,9 +129,13 @@ async def _set_url(client: EtcdClient, member: MemberInfo, url: str) -> None:
 async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
     """Remove a member from the etcd cluster. Raises `Unavailable` on failure, including if the removal would lose the quorum."""
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
-    # etcd persists a commit only with the next entry. Without one, a crashed last member would wait for the removed one.
     with suppress(Unavailable):
-        await client.read("/v3/kv/deleterange", _NO_KEY, DeleteReply)
+        await persist_commits(client)
+
+
+async def persist_commits(client: EtcdClient) -> None:
+    """Append an entry that changes nothing, because etcd persists a commit only with the next entry. Raises `Unavailable`."""
+    await client.read("/v3/kv/deleterange", _NO_KEY, DeleteReply)
 
 
 async def add_learner(client: EtcdClient, node: NodeAddress) -> str:
