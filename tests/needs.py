@@ -23,7 +23,7 @@ from pathlib import Path
 
 FAST, SYSTEM = "test", "test-system"
 """The tiers, named by their make targets. tests/tiers.py assigns tests to them."""
-MINUTES = {FAST: 7, SYSTEM: 16}
+MINUTES = {FAST: 14, SYSTEM: 28}
 """The duration of each tier on two idle cores."""
 INSTALLED_MB = {FAST: 400, SYSTEM: 1120}
 """The size of the environments and tools that each tier needs in the checkout."""

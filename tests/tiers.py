@@ -23,7 +23,7 @@ from tests import needs
 SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
 SYSTEM_TIER = "system and not extended"
 """The marker expression of `make test-system`."""
-Amount = TypeVar("Amount", int, float)
+Amount = TypeVar("Amount")
 
 
 def system_rows(rows: Iterable[str], *system: str) -> list[object]:

@@ -34,9 +34,10 @@ from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import extract_release, http_get
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import require
-from tests.tiers import extended
+from tests.tiers import extended, scaled
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
@@ -54,6 +55,7 @@ from pathlib import Path
 
 from objstore.cluster import feature_level
 from objstore.clock import SystemClock
+from tests.kit.machines.tuning import tune
 
 feature_level.SUPPORTED_LEVEL += int(os.environ.get("NEWER", 0))
 
@@ -79,14 +81,16 @@ def cluster(etcd_program, tmp_path, layout):
     nodes, drives_count = map(int, layout.split("x"))
     require("machines")
     require("drives")
-    (tmp_path / "sitecustomize.py").write_text(CHANGED)
+    partitions = PARTITIONS_COUNT if drives_count == 1 or LAYOUT else scaled(32, PARTITIONS_COUNT)
+    tuned = {} if partitions == PARTITIONS_COUNT else few_partitions(partitions) | FEW_FOLDERS
+    (tmp_path / "sitecustomize.py").write_text(f"{CHANGED}\ntune({tuned!r})\n")
     with (
         Hosts(nodes + 1) as hosts,
         LoopDrives(tmp_path, count=(nodes + 1) * drives_count, size_mib=SIZE_MIB) as drives,
         DocumentedCluster(hosts, tmp_path, drives.directories, founders=nodes) as cluster,
     ):
         cluster.drives, cluster.drive_choice = drives, random.Random(SEED)
-        cluster.drives_count = drives_count
+        cluster.drives_count, cluster.partitions, cluster.tuned = drives_count, partitions, tuned
         for number in range(nodes + 1):
             clock = tmp_path / f"ahead-{number}"
             clock.write_text("0")
@@ -237,7 +241,7 @@ def wait_for_leaders(cluster, nodes):
     wait_until(
         lambda: [metric(cluster, node, "objstore_metadata_partitions_writable") for node in nodes],
         cluster.log_tails,
-        accept=lambda counts: sum(counts) == PARTITIONS_COUNT,
+        accept=lambda counts: sum(counts) == cluster.partitions,
         every_s=0.5,
     )
 

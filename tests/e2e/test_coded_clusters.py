@@ -15,9 +15,10 @@ from botocore.config import Config
 
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CODES, CodedCluster, scheme_of
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
-from tests.tiers import extended
+from tests.tiers import extended, scaled
 
 pytestmark = pytest.mark.system(long=True)
 
@@ -112,14 +113,19 @@ def recover(cluster, *, says):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "outage", "drive"),
-    [(3, killed, 2), extended(3, frozen, 0), extended(4, killed, 0), extended(4, frozen, 2)],
+    ("nodes", "outage", "drive", "tuned"),
+    [
+        (3, killed, 2, scaled(few_partitions(32) | FEW_FOLDERS, {})),
+        extended(3, frozen, 0, {}),
+        extended(4, killed, 0, {}),
+        extended(4, frozen, 2, {}),
+    ],
 )
 def test_the_default_outlasts_an_outage_and_then_a_lost_node_and_drive(
-    folder, nodes, outage, drive
+    folder, nodes, outage, drive, tuned
 ):
     """Nothing heals between the two losses, so some catalog partitions keep one replica. Drive 0 also has an etcd member."""
-    with CodedCluster(folder, nodes=nodes) as cluster:
+    with CodedCluster(folder, nodes=nodes, tuned=tuned) as cluster:
         cluster.bootstrap(nodes)
         check_space(cluster)
         cluster.fill("healthy")

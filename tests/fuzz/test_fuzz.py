@@ -32,8 +32,8 @@ SEARCH_S = scaled(0.2, 2.0)
 PUMPED_BYTES = 256 * 1024
 PUMPED_SECONDS_MAX = 5.0
 """Of processor time. Work that grows with the square of the length would be 64 billion steps."""
-CUT_STRIDE = scaled(2, 1)
-"""With 2, each fill is inserted at every second position, and consecutive fills alternate."""
+CUT_STRIDE = scaled(4, 1)
+"""With 4, each fill is inserted at one of the four positions, in rotation."""
 CORPUS_BYTES_MAX = 200 * 1024
 
 

@@ -62,6 +62,8 @@ class DocumentedCluster(MixedCluster):
         self.secret = self._etc(0) / "objstore.key"
         self.environment: dict[int, dict[str, str]] = defaultdict(dict)
         """Additional variables of each node, from its next start on."""
+        self.tuned: dict[str, Any] = {}
+        """The overrides for `ask`, if a test has given the nodes other constants."""
         self.release: dict[int, Path] = {}
         """The nodes that run an older release, and its code."""
         self.etcd_package = find_etcd()
@@ -130,14 +132,16 @@ class DocumentedCluster(MixedCluster):
         for node in self.nodes[1:]:
             shutil.copy2(self.secret, self._etc(node))
         self.start_all()
-        self._execute(0, "objstore-node cluster wait")
+        settled = self.ask("wait", "--timeout", f"{_COMMAND_S}")
+        assert settled.returncode == 0, settled.stdout + settled.stderr
 
     def _prefix(self, node: int) -> Sequence[str]:
         return self.places.prefix(node)
 
     def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run an `objstore-node cluster` command on the longest-running node: a restarted one may not listen yet."""
-        return run_program(["cluster", *words], self._environment(next(iter(self.processes))))
+        environment = self._environment(next(iter(self.processes)))
+        return run_program(["cluster", *words], environment, tuned=self.tuned)
 
     def are_connected(self) -> bool:
         """Return whether the first node reaches all members."""
