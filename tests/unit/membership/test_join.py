@@ -143,7 +143,7 @@ def test_two_nodes_never_share_an_address(secret_file) -> None:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(StartupError, match="address already in use") as refused:
             start(address, (address,), secret_file)
-    assert "an address of this machine" in refused.value.next_step
+    assert "another address of this machine" in refused.value.next_step
 
 
 class Nodes:
