@@ -22,6 +22,7 @@ from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.rpc.shared_page import PageReader, SharedPage
+from objstore.sqlite import file
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.fakes.framed_pair import beside
@@ -188,11 +189,24 @@ def test_worker_reports_a_failed_read_and_reopens_the_catalog_file(tmp_path) -> 
     asyncio.run(scenario())
 
 
-def damage(path):
-    """Change a byte of the record, as a drive does that gives back something else than was written.
+@pytest.fixture
+def _second_writer(monkeypatch):
+    """Let the stores wait for the lock that `damage` holds. In the product, no other connection writes their files."""
+    original, writers = file._set, []
 
-    Without a sync: the store does not wait for others that write its file, so this must be over in microseconds.
-    """
+    def with_timeout(connection, *arguments, **pragmas):
+        original(connection, *arguments, **pragmas)
+        if pragmas.get("busy_timeout") == 0:
+            connection.set_busy_timeout(20_000)
+            writers.append(connection.filename)
+
+    monkeypatch.setattr(file, "_set", with_timeout)
+    yield
+    assert len(set(writers)) >= 3
+
+
+def damage(path):
+    """Change a byte of the record, as a faulty drive does."""
     connection = apsw.Connection(str(path))
     connection.set_busy_timeout(20_000)
     connection.execute("PRAGMA synchronous=OFF")
@@ -202,6 +216,7 @@ def damage(path):
     connection.close()
 
 
+@pytest.mark.usefixtures("_second_writer")
 def test_damaged_row_found_by_a_worker_moves_leadership_to_another_replica(tmp_path) -> None:
     """The next leader serves the lookup and the replica is marked as damaged, whichever process found the row."""
 
@@ -224,6 +239,7 @@ def test_damaged_row_found_by_a_worker_moves_leadership_to_another_replica(tmp_p
     asyncio.run(scenario())
 
 
+@pytest.mark.usefixtures("_second_writer")
 def test_row_damaged_on_all_replicas_is_reported_as_corrupt(tmp_path) -> None:
     """Each replica is tried once, without waiting, and none is ranked below the others."""
 
