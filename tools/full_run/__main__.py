@@ -11,6 +11,7 @@ import math
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 from tests.needs import OPTIONAL_IN_CI, ROOT
@@ -44,11 +45,13 @@ def argument_parser(root: Path, names: list[str]) -> argparse.ArgumentParser:
 def run(parts: Parts, journal: Journal, minutes: float, cause: str | None) -> None:
     deadline = time.monotonic() + 60 * minutes
     journal.checkout.verify()
-    with journal.path.open("a") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise CheckoutError("another run uses this journal") from None
+    with ExitStack() as locks:
+        for part in parts:
+            lock = locks.enter_context((journal.directory / f"{part.name}.lock").open("a"))
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise CheckoutError(f"another run includes the part {part.name}") from None
         if cause:
             steps = [step for part in parts for step in part.steps(journal)]
             failed = [step for step in steps if journal.result(step).outcome == FAILED]
@@ -57,6 +60,7 @@ def run(parts: Parts, journal: Journal, minutes: float, cause: str | None) -> No
             if time.monotonic() < deadline and any(map(journal.is_due, part.steps(journal))):
                 print(f"test-all: {part.name}", flush=True)
                 part.run(journal, deadline)
+    journal.load()  # Other parts may have run at the same time.
 
 
 def main(

@@ -5,6 +5,7 @@ A part's *plan* lists its steps, so a step without a result is known to be pendi
 
 from __future__ import annotations
 
+import fcntl
 import json
 from collections import defaultdict
 from collections.abc import Iterable
@@ -60,6 +61,7 @@ class Journal:
         """Record results. Raises `CheckoutError` if they may come from other files."""
         self.checkout.verify()
         with self.path.open("a", encoding="utf-8") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
             for step, result in results:
                 self.history[step].append(result._replace(commit=self.checkout.commit))
                 file.write("\n" + json.dumps([step, self.history[step][-1]]))
@@ -78,7 +80,7 @@ class Journal:
 
     def save_plan(self, part: str, steps: list[Step]) -> None:
         self.checkout.verify()
-        (new := self.directory / "plan.new").write_text(json.dumps(steps), encoding="utf-8")
+        (new := self.directory / f"{part}.new").write_text(json.dumps(steps), encoding="utf-8")
         new.replace(self._plan_path(part))
 
     def _plan_path(self, part: str) -> Path:

@@ -127,6 +127,18 @@ def test_failed_command_is_repeated_only_on_request(project):
     assert project.run("--repeat-failed=no JDK") == (1, "bc")
 
 
+def test_runs_overlap_only_if_their_parts_differ(project):
+    class Outer(Commands):
+        def run(self, journal, deadline):
+            codes.extend(project.run(f"--only={name}")[0] for name in ("outer", "inner"))
+            super().run(journal, deadline)
+
+    codes = []
+    project.parts = [Outer("outer", {"a": ["true"]}), Commands("inner", {"b": ["true"]})]
+    assert (project.run("--only=outer")[0], codes) == (0, [2, 0])
+    assert project.refusal() == ""
+
+
 @pytest.mark.parametrize("file", ["dev.lock", "tests/conftest.py", "new.py"])
 def test_changed_source_voids_all_results(project, file):
     project.use_commands(a="true")
