@@ -15,7 +15,7 @@ The `s3_` fixtures use `s3_server`, so a suite can override that fixture with it
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
@@ -41,6 +41,10 @@ _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
 """Frees the space of deleted objects immediately."""
 _FROM_THE_BEGINNING = "objstore_environment"
 _LENIENT = "objstore_lenient"
+_TWO_SERVERS = (
+    f"{_FROM_THE_BEGINNING} points at the built-in server, but this suite overrides s3_server. "
+    "To reach your server, create clients in a test that uses s3_environment."
+)
 _warmed = pytest.StashKey[bool]()
 _planned = pytest.StashKey["S3Server"]()
 
@@ -78,6 +82,24 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         warm_up()
 
 
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    """Show the log of a suite's own server too. It is not calmed, because its fixture may have set the time on purpose."""
+    outcome = yield
+    is_loaded = "objstore.testing.server" in sys.modules
+    if request.fixturename != "s3_server" or outcome.excinfo or not is_loaded:
+        return
+    from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see below
+    from objstore.testing.server import S3Server  # noqa: PLC0415 - see below
+
+    server, plugins = outcome.get_result(), request.config.pluginmanager
+    if isinstance(server, S3Server) and not plugins.has_plugin(str(server.log_path)):
+        notice = _TWO_SERVERS if _planned in request.config.stash else ""
+        reports = ServerReports(server, calms=False, notice=notice)
+        plugins.register(reports, str(server.log_path))
+        request.addfinalizer(lambda: plugins.unregister(reports))
+
+
 def _new_server(config: pytest.Config) -> S3Server:
     from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
 
@@ -91,7 +113,7 @@ def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
 
     with pytestconfig.stash.get(_planned, None) or _new_server(pytestconfig) as server:
         reports = ServerReports(server)
-        pytestconfig.pluginmanager.register(reports)
+        pytestconfig.pluginmanager.register(reports, str(server.log_path))
         yield server
         pytestconfig.pluginmanager.unregister(reports)
 

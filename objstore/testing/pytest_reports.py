@@ -16,15 +16,16 @@ _SHOWN_BYTES = 10_000
 
 
 class ServerReports:
-    """A plugin of pytest that is there as long as the server."""
+    """A pytest plugin that is registered while its server runs."""
 
-    def __init__(self, server: S3Server) -> None:
-        self._server = server
+    def __init__(self, server: S3Server, *, calms: bool = True, notice: str = "") -> None:
+        """`notice` is added to the report of each failure."""
+        self._server, self._calms, self._notice = server, calms, notice
         self._begins_at = 0
 
     def pytest_runtest_logstart(self) -> None:
         """Take back what the test before has arranged, and remember where the log of this one begins."""
-        if not self._server.has_ended:
+        if self._calms and not self._server.has_ended:
             with suppress(ServerFailed):  # a test of this server's end
                 self._server.calm()
         log = self._server.log_path
@@ -37,6 +38,8 @@ class ServerReports:
         report = outcome.get_result()
         if report.failed and (text := self._logged()):
             report.sections.append(("objstore server log", text))
+        if report.failed and self._notice:
+            report.sections.append(("objstore", self._notice))
 
     def _logged(self) -> str:
         log = self._server.log_path

@@ -124,3 +124,44 @@ def test_log_of_the_server_is_in_the_report_of_a_failure(tmp_path):
         log.write("drive failed\n")
     assert made(reports, Report(failed=False)) == []
     assert made(reports, Report(failed=True)) == [("objstore server log", "drive failed")]
+
+
+OWN_SERVER = """
+import pytest
+from objstore.testing import S3Server
+from objstore.testing.raw_client import RawCall, RawClient
+
+@pytest.fixture(scope="session")
+def s3_server():
+    with S3Server(syncs=False) as server:
+        server.fail("ListBuckets", "AccessDenied")
+        yield server
+
+def test_fails(s3_server):
+    with s3_server.log_path.open("a") as log:
+        log.write("drive failed")
+    assert False
+
+def test_keeps_its_arrangements(s3_server):
+    with RawClient.of(s3_server) as client:
+        assert client.send(client.signed(RawCall("GET", "/"))).status == 403
+
+class TestFixtureOfAnotherPlugin:
+    @pytest.fixture
+    def s3_server(self):
+        return "another"
+
+    def test_is_left_alone(self, s3_server):
+        assert s3_server == "another"
+"""
+
+
+def test_overridden_server_is_in_the_report_and_keeps_its_arrangements(tmp_path, monkeypatch):
+    (tmp_path / "test_own.py").write_text(OWN_SERVER)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nobjstore_environment = true\n")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    command = [sys.executable, "-m", "pytest", "-p", pytest_plugin.__name__, "--assert=plain"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "1 failed, 2 passed" in done.stdout
+    assert done.stdout.count("objstore server log") == 1
+    assert "this suite overrides s3_server" in done.stdout
