@@ -360,7 +360,11 @@ class AdminClient:
         except ValueError as error:
             raise RequestError(str(status), _NOT_OBJSTORE) from error
         if status >= http.client.BAD_REQUEST:
-            raise RequestError(response["code"], response["message"])
+            is_too_old = any(
+                f"unknown field `{name}`" in response["message"] for name in document or ()
+            )
+            hint = " This server's release lacks that option. Upgrade it." if is_too_old else ""
+            raise RequestError(response["code"], response["message"] + hint)
         return response
 
     async def _signed(

@@ -30,7 +30,6 @@ _NEXT_STEPS: Final = {
     "incomplete restore": " To do that, add --allow-incomplete.",
     "reaches back": " Use that time or a later one for --at. `pitr list` shows the time for each deleted key.",
     "no restore window": " Look for a snapshot (`snapshot list`) or a backup. `pitr window` protects against later deletions.",
-    "unknown field `key`": " This server's release cannot restore one key. Upgrade it.",
     "snapshot does not exist": " `snapshot list` shows the names.",
 }
 """By a phrase of the server's error, which names no flag or command."""

@@ -10,6 +10,7 @@ import anyio
 
 from objstore.cli.admin import api
 from objstore.cli.admin.api_commands import _placement_lines
+from objstore.cli.admin.client import AdminClient
 from objstore.cli.admin.status import _status_lines
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
@@ -74,3 +75,15 @@ def test_a_store_without_a_server_is_explained_too(command, tmp_path) -> None:
         "stopped, 1 of 1 drive online, objects stored as 1 copy"
     )
     assert command("search box", data=tmp_path / "data").stdout == "0 objects, 0 B\n"
+
+
+def test_option_that_the_server_does_not_know_asks_for_an_upgrade(command, monkeypatch):
+    send = AdminClient.api
+
+    async def newer(client, method, path, document=None, **options):
+        return await send(client, method, path, document and document | {"racks": 2}, **options)
+
+    monkeypatch.setattr(AdminClient, "api", newer)
+    errors = command("tolerance --drives 2 --dry-run").stderr
+    assert "unknown field `racks`" in errors
+    assert "Upgrade it" in errors
