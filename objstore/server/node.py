@@ -407,7 +407,7 @@ def _notices(
     settings = backend.settings
     yield f"Durability    {backend.describe_durability()}"
     if len(backend.rings.current.members) > 1:
-        yield f"Lost drives   {protection}"
+        yield f"Lost drives   {protection}, at full redundancy"
     yield from backend.notices
     if notice := pauses.notice():
         yield f"PAUSED        {notice}"
