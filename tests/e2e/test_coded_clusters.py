@@ -22,8 +22,8 @@ from tests.tiers import extended, scaled
 
 pytestmark = pytest.mark.system(long=True)
 
-BYTES_PER_BYTE_MAX = {3: {MIB: 1.9}, 4: {300 * KIB: 2.1, MIB: 1.6}, 5: {MIB: 1.5}}
-"""By nodes and object size."""
+BYTES_PER_BYTE_MAX = {3: {MIB: 1.9}, 4: {300 * KIB: 2.14, MIB: 1.6}, 5: {MIB: 1.5}}
+"""By nodes and object size. With its header, each of the 4+4 shards of 300 KiB takes 80 KiB."""
 LONG_BYTES = 40 * MIB
 MOVED_SHARE_MAX = 1.4
 """Relative to the share of the new drives. The objects are too few to spread evenly."""
