@@ -24,6 +24,8 @@ KEYS = [key for key in NAMES if partition_of(b"", 32, key.encode()) == partition
     :4
 ]
 """Keys of one partition."""
+NOISE = Random(0).randbytes(10_000)
+"""The store compresses, so zeros would fill neither the log nor a shard."""
 
 
 @pytest.fixture
@@ -98,7 +100,7 @@ def follow_the_printed_remedy(store):
 @pytest.mark.extended
 def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, monkeypatch):
     assert store.admin_command("scrub", "pause").code == 0
-    assert s3(store, "PUT", KEYS[0], body=bytes(10_000)).status == 200  # With shards, for the check
+    assert s3(store, "PUT", KEYS[0], body=NOISE).status == 200  # With shards, for the check
     store.wait_until(
         lambda: all(catalog_rows(one)[0].data_id for one in store.directories), "followers"
     )
@@ -130,7 +132,7 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
 def test_record_damaged_in_both_sources_of_a_new_file_is_sealed_and_copied(store):
     """The failed image transfer starts a scrub, so redundancy returns without an operator."""
     for _ in range(150):  # The log is compacted, so a new replica needs an image.
-        assert s3(store, "PUT", KEYS[1], body=bytes(1000)).status == 200
+        assert s3(store, "PUT", KEYS[1], body=NOISE[:1000]).status == 200
     assert s3(store, "PUT", KEYS[1], body=KEYS[1].encode()).status == 200
     with store.stopped():
         for path in store.directories[2].glob("catalog.sqlite*"):
