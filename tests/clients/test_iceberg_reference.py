@@ -94,9 +94,19 @@ CONFUSING = {
     # Sequences of actions in one commit for which Java's result is not the reference.
     "Java loses an addition that gets the ID of a removed one": "remove-schemas.*add-schema|remove-partition-specs.*add-spec",
     "Java logs a snapshot that was removed and added again": "set-snapshot-ref( remove-snapshots)+ add-snapshot",
-    "Java applies a resent commit twice if it removed its own snapshot": "add-snapshot.*remove-snapshots.* resent$",
     "Java does not resolve -1 to a view's repeated schema": "add-schema.*add-(schema|view-version).*add-view-version",
 }
+
+
+def removes_own_snapshot(updates: list[Any]) -> bool:
+    added = set()
+    for one in updates:
+        action = (one.get("action") or "").lower()
+        if action == "add-snapshot":
+            added.add(one["snapshot"]["snapshot-id"])
+        elif action == "remove-snapshots" and added.intersection(one["snapshot-ids"]):
+            return True
+    return False
 
 
 class Difference(Exception):
@@ -268,8 +278,10 @@ class Sequence:
                 self.require_equal(call, body, ours.metadata, java.metadata)
                 self.counts.update(f"compared: {name}" for name in names)
         except Difference:
-            actions = " ".join([*names, "resent"] if ours.error == "resent" else names)
+            actions = " ".join(names)
             reasons = [text for text, pattern in CONFUSING.items() if re.search(pattern, actions)]
+            if ours.error == "resent" and removes_own_snapshot(parts):
+                reasons.append("Java applies a resent commit twice if it removed its own snapshot")
             is_confused = re.search("Unloadable|Null|Cannot find source column", java.error)
             if not reasons or not (java.status == 200 or is_confused):
                 raise
