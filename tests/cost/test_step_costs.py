@@ -78,6 +78,8 @@ def lower_limits(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("objstore.jobs.lifecycle.LifecycleJob.page_size", 100)
     patch.setattr("objstore.jobs.lifecycle.LifecycleJob._due.__defaults__", (100,))
     patch.setattr("objstore.server.jobs.SweepSettings", partial(SweepSettings, slice_rows=50))
+    # After a slow step, the scrub polls during its pause, and each poll would count as a pause.
+    patch.setattr("objstore.integrity.scrub.throttle._POLL_S", float("inf"))
 
 
 def measure(home: Path, size: int) -> Meter:
