@@ -44,18 +44,19 @@ def s3(store, method, key, **arguments):
     return store.servers[0].clients[ROOT].s3(method, f"/data/{key}", **arguments)
 
 
-def is_replicated(store, keys):
-    def keys_in(directory):
-        return sorted(row.name[0] for row in catalog_rows(directory))
-
+def rows_in(directory):
     try:
-        return all(keys_in(one) == keys for one in store.directories)
+        return catalog_rows(directory)
     except (apsw.CantOpenError, apsw.SQLError, apsw.BusyError):  # The node is creating the file.
-        return False
+        return []
+
+
+def is_replicated(store, keys):
+    return all(sorted(row.name[0] for row in rows_in(one)) == keys for one in store.directories)
 
 
 def records(store):
-    return [[row.values["record"] for row in catalog_rows(one)] for one in store.directories]
+    return [[row.values["record"] for row in rows_in(one)] for one in store.directories]
 
 
 def damage(directory, key):
@@ -144,15 +145,27 @@ def test_record_damaged_in_both_sources_of_a_new_file_is_sealed_and_copied(store
     assert discarded_files(store) == []
 
 
-def test_different_records_damaged_in_each_replica_are_repaired_from_each_other(store):
+def test_different_records_damaged_in_each_replica_are_repaired_from_each_other(store, monkeypatch):
+    """If the scrub is slow, a node may replace its file, but only after another replica has been repaired."""
     intact = records(store)
+    assert [len(one) for one in intact] == [len(KEYS)] * 3
+    had_source = []
+    can_refill = copy_sources.CopySources.can_refill
+
+    async def recorded(self, replica):
+        if is_approved := await can_refill(self, replica):
+            had_source.append(intact[0] in records(store))
+        return is_approved
+
+    monkeypatch.setattr(copy_sources.CopySources, "can_refill", recorded)
     with store.stopped():
         for key, directory in zip(KEYS, store.directories, strict=False):
             damage(directory, key)
     assert are_readable(store, KEYS)
     store.wait_until(lambda: records(store) == intact, "the scrub has repaired the replicas")
     assert are_readable(store, KEYS)
-    assert discarded_files(store) == []
+    assert all(had_source)
+    assert len(discarded_files(store)) <= len(had_source)
 
 
 def test_record_damaged_only_in_the_leader_has_its_file_replaced(store, monkeypatch):
