@@ -180,10 +180,12 @@ def minio_commands(
         shutil.copy(tls.cert, certificates / "public.crt")
         shutil.copy(tls.key, certificates / "private.key")
     is_cluster = shape.nodes > 1
+    directories = [shape.directories(home, node) for node in range(shape.nodes)]
+    # The nodes alternate, as in `http://node{1...5}/drive{1...4}`, so that each erasure set spans all of them.
     drives = [
         f"http://{PEER_HOST}:{port}{directory}" if is_cluster else directory
-        for node, port in enumerate(ports)
-        for directory in shape.directories(home, node)
+        for row in zip(*directories, strict=True)
+        for port, directory in zip(ports, row, strict=True)
     ]
     host = "" if is_cluster else "127.0.0.1"
     common = [program, "server", "--certs-dir", certificates, *options]
