@@ -1,7 +1,8 @@
 """The throughput of clients while the scrub runs, relative to their throughput while it is paused.
 
 One server is filled with inline, small and large objects. Each workload then alternates between the two states, so that a drift
-of the machine affects both alike. The last column shows that the pass advances meanwhile.
+of the machine affects both alike. A pass starts with a check of the catalog file, which each pause restarts, so short rounds can
+show no progress. `--rate SECONDS` instead measures one uninterrupted pass beside small GETs.
 
 Usage: python -m benchmarks.scrub_bench [--drives 1] [--nodes 1] [--workers 1] [--rounds 5] [--seconds 4] [--folder DIR]
 """
@@ -15,6 +16,7 @@ import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from time import monotonic
 from urllib.parse import urlsplit
 
 from objstore.cli.bench import cases
@@ -31,6 +33,7 @@ from tests.kit.waiting import wait_until
 SIZES = {4 << 10: 5000, 256 << 10: 1500, 8 << 20: 100}
 """The number of objects of each size."""
 WORKLOADS = (("get", 4 << 10), ("get", 256 << 10), ("get", 8 << 20), ("put", 4 << 10))
+REPORT_S = 15.0
 WARM_UP_S = 1.5
 """The scrub needs a moment to notice the clients, or that it was paused."""
 
@@ -65,12 +68,26 @@ def measure(store: MixedCluster, script: Callable[[], Script], rounds: int, seco
     return f"{off:9.0f} {on:9.0f} {statistics.median(ratios):6.2f} {spread:>10}  {ended} passes + {percent:g}%"
 
 
+def print_rate(store: MixedCluster, script: Callable[[], Script], seconds: float) -> None:
+    store.admin(0, "scrub", "POST", {"action": "start"})
+    started_s, elapsed_s = monotonic(), 0.0
+    while elapsed_s < seconds:
+        load(store, script, Limits(REPORT_S))
+        current, elapsed_s = store.admin(0, "scrub")["current"], monotonic() - started_s
+        if current is None:
+            print(f"{elapsed_s:4.0f} s: the pass has ended")
+            return
+        rate = current["bytes"] / elapsed_s / 1e6
+        print(f"{elapsed_s:4.0f} s: {current['percent']}%, {rate:.1f} MB/s since the start")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name, default in (("drives", 1), ("nodes", 1), ("workers", 1), ("rounds", 5)):
         parser.add_argument(f"--{name}", type=int, default=default)
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--folder", help="where to put the data; it needs 1.2 GB for each copy")
+    parser.add_argument("--rate", type=float, metavar="SECONDS", help="measure the scrub's rate")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(dir=options.folder) as folder,
@@ -82,6 +99,9 @@ def main() -> None:
         for size, count in SIZES.items():
             loads[size] = cases.Workload(b"/bench/%d/" % size, Bodies(size), objects_count=count)
             load(store, partial(cases.put, loads[size]), Limits(3600, operations_max=count))
+        if options.rate:
+            print_rate(store, partial(cases.get, loads[min(SIZES)]), options.rate)
+            return
         print("workload         paused/s  scrub/s   ratio     spread  progress of the scrub")
         for name, size in WORKLOADS:
             script = partial(getattr(cases, name), loads[size])
