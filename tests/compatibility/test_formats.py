@@ -10,13 +10,15 @@ import base64
 import enum
 import inspect
 from contextlib import suppress
+from functools import cache
 
 import msgspec
 import pytest
 
 from objstore.model.errors import ObjstoreError, error_from_parts
 from tests.compatibility import discovery
-from tests.compatibility.released import differences, section_of_all
+from tests.compatibility.pinned import section_of_all
+from tests.compatibility.released import differences
 
 FORMATS = {
     section: section_of_all("formats.json", section)
@@ -64,11 +66,16 @@ def has_layout(kind, name):
     return layout["fields"][: len(fields)] == fields
 
 
+@cache
 def successors(name):
     """Return the current classes that can be the released record: those with its name, or else renamed ones."""
+    own_name = short(name)
+    named = (kind for kind in discovery.classes() if kind.__name__ == own_name)
+    if found := [kind for kind in named if has_layout(kind, name)]:
+        return found
     matching = [kind for kind in discovery.classes() if has_layout(kind, name)]
     peers = [other for other in RECORDS if other.partition(":")[0] == name.partition(":")[0]]
-    return [kind for kind in matching if kind.__name__ == short(name)] or [
+    return [
         kind
         for kind in matching
         if not any(short(other) == kind.__name__ and has_layout(kind, other) for other in peers)
@@ -150,8 +157,12 @@ def test_released_catalog_call_round_trips(key):
     assert round_trip_problems(response, released["responses"]) == []
 
 
+@pytest.fixture(scope="module")
+def declared():
+    return discovery.declared_strings()
+
+
 @pytest.mark.parametrize("section", ["rpc_methods", "control_keys"])
-def test_released_names_are_still_declared(section):
+def test_released_names_are_still_declared(section, declared):
     """Older nodes call RPC methods by name, and existing stores hold records under these control-store keys."""
-    declared = discovery.declared_strings()
     assert [key for key in FORMATS[section] if unprefixed(key) not in declared] == []

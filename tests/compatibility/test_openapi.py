@@ -7,14 +7,15 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.compatibility.released import RELEASES, differences, load_sample
+from tests.compatibility.pinned import PINNED
+from tests.compatibility.released import differences, load_sample
 
 pytestmark = pytest.mark.system
 
 PROSE = ("description", "summary")
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=PINNED)
 def released(request):
     return load_sample("openapi.json", request.param)
 

@@ -12,7 +12,8 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released import RELEASES, differences, load_sample, section_of_all
+from tests.compatibility.pinned import PINNED, section_of_all
+from tests.compatibility.released import differences, load_sample
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.waiting import wait_until
 from tests.needs import require
@@ -24,7 +25,7 @@ RETIRED_LOG_EVENTS = {"job_handed_out"}
 CHANGED_DEFAULTS = {"fadf873": ["/workers/default was 1 and is now 0"]}
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=PINNED)
 def commit(request):
     return request.param
 

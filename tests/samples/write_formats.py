@@ -2,11 +2,11 @@
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive 901fdc7c objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/901fdc7c
+    release=$(mktemp -d) && git archive a60ea06e objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/a60ea06e
 
 Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
-this file are those of 901fdc7c.
+this file are those of a60ea06e.
 """
 
 import ast
@@ -33,12 +33,15 @@ NOT_OUR_FORMATS = (
     "objstore.cluster.etcd.",
     "objstore.console.openid",
     "objstore.api.minio.",
+    "objstore.api.scrapes",
+    "objstore.cli.swap.process",
     "objstore.encryption.vault_client",
     "objstore.iam.issuer_keys",
     "objstore.iam.web_identity",
     "objstore.importer.iam_admin",
+    "objstore.importer.minio.",
 )
-"""Modules that decode the formats of etcd, MinIO, Vault and OIDC providers."""
+"""Modules that decode the formats of etcd, MinIO, Vault and OIDC providers, or messages between processes of one build."""
 WORKER_ASSIGNMENT = "Assignment"
 """Contains the settings tree. The main process only sends it to workers of the same build."""
 CATALOG_CALLS = (
@@ -47,7 +50,7 @@ CATALOG_CALLS = (
     *("list_changed", "snapshots", "partition_states"),
 )
 CONTROL_KEY = re.compile(
-    r"level|runs|steward|(?!application|binary|etcd|objstore|openid|text)[-a-z]+/.*"
+    r"level|runs|steward|(?!application|binary|config/|etcd|objstore|openid|text)[-a-z]+/.*"
 )
 RECORD_TYPES = (types.StructType, types.NamedTupleType)
 TRANSPORTS = {"framed": Method, "bulk": BulkMethod, "either": SizedMethod}
@@ -125,7 +128,7 @@ def example(info, variant, numbers, enclosing=()):
     if isinstance(info, (*RECORD_TYPES, types.DataclassType)):
         return info.cls(**{field.name: of(field.type) for field in info.fields})
     if isinstance(info, types.TupleType):
-        return [of(item) for item in info.item_types]
+        return tuple(map(of, info.item_types))
     if isinstance(info, types.CollectionType):
         return [of(info.item_type)]
     if isinstance(info, types.DictType):

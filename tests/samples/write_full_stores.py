@@ -35,7 +35,9 @@ CODED_DEPLOYMENTS = {
     "six-drives": {"nodes": 1, "drives": 6},
     "coded-cluster": {"nodes": 4, "drives": 4, "first_port": 19_440},
 }
-"""Further deployments, of which only `write_coded_stores.py` writes samples."""
+"""Further deployments, which `write_coded_stores.py` introduced."""
+SIX_DRIVE_CLUSTER = {"six-drive-cluster": {"nodes": 3, "drives": 2, "first_port": 19_480}}
+"""The smallest cluster with five catalog replicas."""
 WRITTEN_AT = datetime(2025, 1, 1, tzinfo=UTC)
 """The time that servers and clients are set to while they write the samples."""
 BUCKET_READS = (
@@ -53,7 +55,7 @@ def deployment(name, folder, now):
         moment = datetime.now(UTC) + timedelta(seconds=offset_s)  # noqa: TID251
         return moment.replace(tzinfo=None) if remove_tzinfo else moment
 
-    arguments = (DEPLOYMENTS | CODED_DEPLOYMENTS)[name]
+    arguments = (DEPLOYMENTS | CODED_DEPLOYMENTS | SIX_DRIVE_CLUSTER)[name]
     with (
         MixedCluster(folder, clock_offset_s=offset_s, **arguments) as cluster,
         mock.patch("botocore.auth.get_current_datetime", shifted_now),
