@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 import structlog
@@ -15,12 +16,13 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.tuning import tune
-from tests.kit.machines.warm_server import few_partitions
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.model.client import ROOT, SECRET, USER
 from tests.model.clock import MovedClock
 from tests.model.machine import Machine
-from tests.model.store import INLINE_BYTES, SHAPES, Shape, Store
+from tests.model.shortcuts import take_shortcuts
+from tests.model.store import DEFAULTS, INLINE_BYTES, SHAPES, Store
 from tests.model.wire import KMS_KEYS
 
 STEPS = 24
@@ -29,17 +31,25 @@ STEPS_MIN = 10
 """Hypothesis also tries shorter sequences. They are checked, but not counted."""
 _ROUND = 9
 """Sequences with one seed. From the tenth on, Hypothesis would mostly vary earlier ones and cut them short."""
-_PARTITIONS = 16
+_PARTITIONS = 8
 """Of a catalog, except in long runs. Starts, scrubs and backups would spend most of their time on empty ones."""
 _BUCKETS_PER_DIRECTORY = 50
 """Each change of a bucket's settings costs more in a store with more buckets."""
 
 
+class Variant(NamedTuple):
+    """A key of `SHAPES`, and a key of `DEFAULTS`."""
+
+    shape: str
+    command: str = "server"
+
+
 class Campaign:
     def __init__(
-        self, shape: Shape, home: Path, clock: MovedClock, etcd_url: str, log: list[dict]
+        self, variant: Variant, home: Path, clock: MovedClock, etcd_url: str, log: list[dict]
     ) -> None:
-        self.shape, self.home, self.clock, self._etcd_url = shape, home, clock, etcd_url
+        self.shape, self.command = SHAPES[variant.shape], variant.command
+        self.home, self.clock, self._etcd_url = home, clock, etcd_url
         self.started = self.sequences = 0
         self.rules: Counter[str] = Counter()
         self.outcomes: Counter[tuple[str, bool]] = Counter()
@@ -82,7 +92,10 @@ class Campaign:
             self.close()
         if self._store is None:
             self._store = store = Store(
-                self.shape, self.home / f"store-{self.started}", self._etcd_url
+                self.shape,
+                self.home / f"store-{self.started}",
+                self._etcd_url,
+                DEFAULTS[self.command],
             )
             store.start()
             (secret := store.home / "secret").write_text(SECRET)
@@ -147,8 +160,8 @@ class Campaign:
 
 
 @contextmanager
-def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
-    """Prepare this process for the nodes and commands. The patches remove waits and change no decision."""
+def open_campaign(variant: Variant, etcd_url: str) -> Iterator[Campaign]:
+    """Prepare this process for the nodes and commands."""
     with (
         structlog.testing.capture_logs() as log,
         pytest.MonkeyPatch.context() as patch,
@@ -157,16 +170,11 @@ def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
         patch.setattr(
             structlog, "configure", lambda **_: None
         )  # A command would redirect the log of the process.
-        patch.setattr(
-            os, "sync", lambda: None
-        )  # A backup would wait for every disk of the machine.
-        patch.setattr("objstore.integrity.scrub.throttle.pause_after", lambda *_, **__: 0.0)
-        patch.setattr("objstore.cli.scrub._POLL_S", 0.01)
-        patch.setattr("objstore.jobs.compress.CompressionJob.interval_s", 0.05)
+        take_shortcuts(patch, log)
         if "OBJSTORE_MODEL_SEQUENCES" not in os.environ:
             import_product()  # A module that was imported later would keep the overrides.
-            tune(few_partitions(_PARTITIONS), patch.setattr)
-        if shape == "coded":  # Otherwise all objects of the model would be small enough for copies.
+            tune(few_partitions(_PARTITIONS) | FEW_FOLDERS, patch.setattr)
+        if variant.shape == "coded":  # Otherwise all objects would be small enough for copies.
             patch.setattr("objstore.replication.store.SMALL_BYTES_MAX", 2 * INLINE_BYTES)
-        with closing(Campaign(SHAPES[shape], home, MovedClock(patch), etcd_url, log)) as campaign:
+        with closing(Campaign(variant, home, MovedClock(patch), etcd_url, log)) as campaign:
             yield campaign

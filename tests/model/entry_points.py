@@ -127,3 +127,5 @@ def _version_query(version_id: str) -> dict[str, str]:
 
 UPLOADS: list[Upload] = [put_object, multipart, form_post, console_upload, minio_upload]
 DELETES: list[Delete] = [delete_object, delete_objects, console_delete, minio_delete]
+MINIO_ONLY = {minio_upload, minio_delete}
+"""With the defaults of `serve`, these requests are invalid or name another key."""

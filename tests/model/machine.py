@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 from tests.kit.contents import noise
 from tests.model.client import ROOT, USER, Client, Response
 from tests.model.clock import SECOND, now_ms
-from tests.model.entry_points import DELETES, UPLOADS, Delete, Upload
+from tests.model.entry_points import DELETES, MINIO_ONLY, UPLOADS, Delete, Upload
 from tests.model.invariants import READ_BACK, SAME_RULES, require, require_equal
 from tests.model.reference import NULL, Bucket, Change, Objection, Version, upload_actions
 from tests.model.store import INLINE_BYTES
@@ -26,12 +26,22 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+
+def entry_points(table: Sequence[T]) -> st.SearchStrategy[T]:
+    """Choose among those entry points of a table that the store's settings support."""
+    of_command = {
+        "server": st.sampled_from(table),
+        "serve": st.sampled_from([entry for entry in table if entry not in MINIO_ONLY]),
+    }
+    return st.runner().flatmap(lambda machine: of_command[machine.campaign.command])
+
+
 actors = st.sampled_from([USER, ROOT, USER])
 keys = st.sampled_from(["docs/a", "logs/a", "docs/b"])
 sizes = st.sampled_from([100, 3 * INLINE_BYTES])
 tags = st.sampled_from(["", "yes", "no"])
-uploads = st.sampled_from(UPLOADS)
-deletes = st.sampled_from(DELETES)
+uploads = entry_points(UPLOADS)
+deletes = entry_points(DELETES)
 picks = st.integers(0, 11)
 """Positions for `pick`."""
 

@@ -11,7 +11,7 @@ import shutil
 import socket
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -22,15 +22,8 @@ from click.testing import CliRunner
 from objstore.cli.main import cli
 from objstore.clock import SystemClock
 from objstore.cluster.peers.secret import new_secret
-from objstore.config.settings import (
-    AccessSettings,
-    ClusterSettings,
-    ListenSettings,
-    S3Settings,
-    Secret,
-    Settings,
-    StorageSettings,
-)
+from objstore.config.minio.variables import MinioVariables
+from objstore.config.settings import Secret, Settings, build_settings
 from objstore.jobs.job import JobState
 from objstore.metadata import partitioning
 from objstore.server.http.listener import Listener
@@ -52,6 +45,10 @@ class Shape(NamedTuple):
 
 
 SHAPES = {"one": Shape(1, 1), "four": Shape(1, 4), "cluster": Shape(3, 1), "coded": Shape(3, 4)}
+DEFAULTS = {"serve": {}, "server": MinioVariables({}).settings() | {"strip_leading_slashes": True}}
+"""The settings in which each command differs from `Settings`. `server` strips slashes, as after an import of MinIO's volume."""
+_DIALECT_ONLY = {"minio_dialect": True, "strip_leading_slashes": True}
+"""For the tests in other directories that use `Store`."""
 
 
 class Result(NamedTuple):
@@ -104,8 +101,14 @@ class Server:
 class Store:
     """A standalone store or a cluster, in directories below `home`."""
 
-    def __init__(self, shape: Shape, home: Path, etcd_url: str = "") -> None:
-        self.shape, self.home = shape, home
+    def __init__(
+        self,
+        shape: Shape,
+        home: Path,
+        etcd_url: str = "",
+        defaults: Mapping[str, Any] = _DIALECT_ONLY,
+    ) -> None:
+        self.shape, self.home, self.defaults = shape, home, defaults
         self.is_cluster = shape.nodes > 1
         self.secret_file = home / "cluster.key"
         self._loop = new_event_loop()
@@ -120,27 +123,28 @@ class Store:
         self.directories = [one for server in self.servers for one in server.settings.storage.dirs]
 
     def _settings(self, port: int) -> Settings:
-        cluster = ClusterSettings(
-            peer_address=f"{HOST}:{port + 2}",
-            join=self.peer_addresses,
-            cluster_secret_file=self.secret_file,
-            control=self._control,
-        )
-        return Settings(
-            listen=ListenSettings(address=f"{HOST}:{port}", console_address=f"{HOST}:{port + 1}"),
-            access=AccessSettings(root_access_key=ROOT, root_secret_key=Secret(SECRET)),
-            s3=S3Settings(minio_dialect=True, strip_leading_slashes=True),
-            storage=StorageSettings(
-                dirs=tuple(self.home / f"{port}-{n}" for n in range(self.shape.directories)),
-                inline_limit_bytes=INLINE_BYTES,
-                compression="on",
-                compress_encrypted="on",
-                reserve_bytes=0,
-                scrub_interval_s=0,
-            ),
-            cluster=cluster if self.is_cluster else ClusterSettings(),
-            workers=1,
-        )
+        cluster = {
+            "peer_address": f"{HOST}:{port + 2}",
+            "join": self.peer_addresses,
+            "cluster_secret_file": self.secret_file,
+            "control": self._control,
+        }
+        values = {
+            **self.defaults,
+            **(cluster if self.is_cluster else {}),
+            "address": f"{HOST}:{port}",
+            "console_address": f"{HOST}:{port + 1}",
+            "root_access_key": ROOT,
+            "root_secret_key": Secret(SECRET),
+            "dirs": tuple(self.home / f"{port}-{n}" for n in range(self.shape.directories)),
+            "inline_limit_bytes": INLINE_BYTES,
+            "compression": "on",
+            "compress_encrypted": "on",
+            "reserve_bytes": 0,
+            "scrub_interval_s": 0,
+            "workers": 1,
+        }
+        return build_settings(values)
 
     def start(self) -> None:
         self._on_all(Server.start)
@@ -182,11 +186,11 @@ class Store:
 
     def wait_until(self, condition: Callable[[], Any], what: str) -> Any:
         """Let the nodes work until a condition has a true value, and return that."""
-        deadline, pause_s = time.monotonic() + _TIMEOUT_S, 0.001
+        deadline, pause_s = time.monotonic() + _TIMEOUT_S, 0.004
         while not (value := condition()):
             assert time.monotonic() < deadline, f"timed out waiting until {what}"
             self.run(asyncio.sleep(pause_s))
-            pause_s = min(0.05, pause_s * 1.5)
+            pause_s = min(0.2, pause_s * 2)
         return value
 
     def run_lifecycle(self) -> None:

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.model.campaign import open_campaign
+from tests.model.campaign import Variant, open_campaign
 from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
@@ -49,21 +49,25 @@ REQUESTS = [
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
-ONE_DIRECTORY_IN_CI = pytest.mark.parametrize(
-    "shape", ["one", extended("four"), extended("cluster"), extended("coded")]
-)
-"""CI runs `four` and `cluster` in `test_requests_and_operations`."""
+VARIANTS = [*SHAPES, *(f"{shape}-serve" for shape in SHAPES)]
+"""A shape alone has the defaults of `server`."""
 
 
-@pytest.fixture(params=["one", "four", "cluster", extended("coded")])
-def shape(request):
-    return request.param
+def all_variants(*, in_ci):
+    return pytest.mark.parametrize(
+        "variant", [name if name in in_ci else extended(name) for name in VARIANTS]
+    )
 
 
 @pytest.fixture
-def campaign(shape, request):
+def shape(variant):
+    return variant.partition("-")[0]
+
+
+@pytest.fixture
+def campaign(variant, shape, request):
     etcd_url = request.getfixturevalue("etcd").url if SHAPES[shape].nodes > 1 else ""
-    with open_campaign(shape, etcd_url) as campaign:
+    with open_campaign(Variant(*variant.split("-")), etcd_url) as campaign:
         yield campaign
     print(f"\n{request.node.name}: {campaign.report()}")  # noqa: T201 - the evidence of a long run
 
@@ -78,11 +82,23 @@ def run(campaign, subjects, sequences):
     campaign.run(chosen(subjects), sequences, int(os.environ.get("OBJSTORE_SEED", "0")))
 
 
-@ONE_DIRECTORY_IN_CI
+@all_variants(in_ci=("one", "one-serve"))
 def test_requests(campaign, shape):
-    run(campaign, REQUESTS, {"one": scaled(50, 100), "four": 16, "cluster": 4, "coded": 4}[shape])
+    on_one = scaled(50 if campaign.command == "server" else 16, 100)
+    run(campaign, REQUESTS, {"one": on_one, "four": 16, "cluster": 4, "coded": 4}[shape])
     if campaign.sequences >= 50:  # A rule that is never chosen would find nothing.
         assert campaign.unused_rules(chosen(REQUESTS)) == set()
+
+
+@pytest.mark.parametrize("variant", ["one", "one-serve"])
+def test_store_has_the_defaults_of_its_command(campaign):
+    """Otherwise both variants could test the same settings, and pass."""
+    machine, is_server = Objects(campaign), campaign.command == "server"
+    root, bucket = machine.root, machine.bucket.name
+    assert put_object(root, bucket, "/key", {}, b"").ok
+    assert root.s3("GET", f"/{bucket}/key").ok == is_server
+    assert root.s3("DELETE", f"/{bucket}/key", versionId="").ok == is_server
+    assert put_object(root, bucket, "key", {"x-amz-acl": "public-read"}, b"").ok == is_server
 
 
 def maintain_what_only_a_snapshot_keeps(campaign):
@@ -123,6 +139,7 @@ def heal_shared_data(campaign):
     machine.move_damage_during_scrub("logs/a", "docs/a")
 
 
+@all_variants(in_ci=("one", "four", "cluster", "one-serve"))
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
     run(
@@ -133,13 +150,13 @@ def test_requests_and_operations(campaign, shape):
     heal_shared_data(campaign)
 
 
-@pytest.mark.parametrize("shape", ["one"])
+@pytest.mark.parametrize("variant", ["one", "one-serve"])
 def test_warehouses(campaign):
     """It runs without lifecycle rules and restores of a prefix, which a warehouse rejects."""
     run(campaign, [Warehouses, Rename, Locks, Objects], 5)
 
 
-@ONE_DIRECTORY_IN_CI
+@all_variants(in_ci=("one", "one-serve"))
 def test_replication(campaign, shape):
-    """It runs apart from the other subjects, because each sequence waits about a second for its replicas."""
+    """It runs apart from the other subjects, because each sequence waits for its replicas."""
     run(campaign, [Replication, Rename], {"one": 4, "four": 1, "cluster": 1, "coded": 1}[shape])

@@ -38,9 +38,8 @@ class Backups(Machine):
     def require_in_backup(self, expected, stored=None):
         """Restore the last backup, start it, and read the bucket."""
         folder = max((self.store.home / "backups").glob("*Z"))
-        with closing(
-            Store(Shape(1, self.store.shape.directories), self.store.home / "restored")
-        ) as copy:
+        shape, home = Shape(1, self.store.shape.directories), self.store.home / "restored"
+        with closing(Store(shape, home, defaults=self.store.defaults)) as copy:
             restored = self.store.command(
                 "restore", folder, "--as-new", *(f"--to={one}" for one in copy.directories)
             )

@@ -111,14 +111,12 @@ class Healing(Objects):
 
     def _is_rebuilt(self):
         root = self.store.servers[0].clients[ROOT]
-        activity, tolerance = (root.admin("GET", path) for path in ("activity", "tolerance"))
-        if not (activity.ok and tolerance.ok):
+        activity = root.admin("GET", "activity")
+        if not activity.ok or any(
+            job["is_running"] for job in activity.json()["jobs"] if job["name"] == "rebuild"
+        ):
+            return False
+        if not (tolerance := root.admin("GET", "tolerance")).ok:
             return False
         report = tolerance.json()
-        return (
-            not any(
-                job["is_running"] for job in activity.json()["jobs"] if job["name"] == "rebuild"
-            )
-            and not report["is_lower_bound"]
-            and report["writes"]["drives"]["count"] > 0
-        )
+        return not report["is_lower_bound"] and report["writes"]["drives"]["count"] > 0

@@ -9,7 +9,7 @@ from objstore.model.charges import REWRITES_MAX
 from tests.model.client import ROOT
 from tests.model.entry_points import UPLOADS, delete_object
 from tests.model.invariants import READ_BACK, SAME_RULES, require
-from tests.model.machine import Machine, actors, pick, picks, step
+from tests.model.machine import Machine, actors, entry_points, pick, picks, step
 from tests.model.reference import Objection
 from tests.model.rules.merge import MERGED_UPLOADS, merge_headers
 
@@ -111,7 +111,7 @@ class Limits(Machine):
     @step(
         at_most=1,
         actor=actors,
-        entry=st.sampled_from(UPLOADS + MERGED_UPLOADS),
+        entry=entry_points(UPLOADS + MERGED_UPLOADS),
         limit=st.sampled_from(list(EXCESSES)),
     )
     def exceed_limit(self, actor, entry, limit):
