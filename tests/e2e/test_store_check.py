@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from contextlib import closing
 
 import apsw
@@ -15,8 +13,13 @@ from objstore.integrity.store_reader import read_layout
 from objstore.metadata.replicas.comparison import read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
 from objstore.model.startup import StartupError
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TINY, TinyServer, tiny_layout
+from tests.kit.machines.fork_server import run_program
 from tests.kit.waiting import wait_until
+
+__all__ = ["tiny_layout"]
+
+pytestmark = pytest.mark.usefixtures("tiny_layout")
 
 BUCKET = "check"
 
@@ -40,7 +43,7 @@ def settled(directories):
 def test_what_is_whole_and_what_is_not(tmp_path):
     """Beside a server and without one; a lost shard, a changed shard and a changed row are each told."""
     directories = [tmp_path / f"d{number}" for number in range(3)]
-    with S3Server(directories, buckets=[BUCKET]) as server:
+    with TinyServer(directories, buckets=[BUCKET]) as server:
         write(server)
         result = settled(directories)
         assert result.is_whole, list(result.lines())
@@ -58,8 +61,7 @@ def test_what_is_whole_and_what_is_not(tmp_path):
     assert [len(checked.missing) for checked in result.directories] == [1, 0, 0]
     assert [len(checked.damaged) for checked in result.directories] == [0, 1, 0]
     assert [finding.split(" (")[0].split(": ")[1] for finding in result.findings] == ["damaged"]
-    program = [sys.executable, "-m", "objstore.cli.main", "check", *map(str, directories)]
-    done = subprocess.run(program, check=False, capture_output=True, text=True)
+    done = run_program(["check", *directories], {}, tuned=TINY)
     assert done.returncode == 1
     assert f"{lost}: 2 shards verified, 1 missing, 0 damaged" in done.stdout
     assert "0 different, 0 missing, 1 damaged" in done.stdout
@@ -77,7 +79,7 @@ def test_directories_without_a_store_are_refused_by_name(tmp_path):
 
 def test_objects_that_cannot_be_read_are_named(tmp_path):
     """In one directory there is no second copy; a person wants to know of which object, not of which file."""
-    with S3Server([tmp_path / "d"], buckets=[BUCKET]) as server:
+    with TinyServer([tmp_path / "d"], buckets=[BUCKET]) as server:
         write(server)
         client = boto3.client("s3", **server.client_arguments())
         place = {"Bucket": BUCKET, "Key": "in parts"}
@@ -101,7 +103,7 @@ def test_objects_that_cannot_be_read_are_named(tmp_path):
 def test_a_directory_that_was_not_named_is_told(tmp_path):
     """Without it hundreds of copies seem to be lost."""
     directories = [tmp_path / name for name in "abc"]
-    with S3Server(directories):
+    with TinyServer(directories):
         pass
     result = check_store(directories[:2])
     assert [(d.directory, bool(d.problem)) for d in result.directories] == [
@@ -115,7 +117,7 @@ def test_a_directory_that_was_not_named_is_told(tmp_path):
 def test_a_directory_without_its_catalogue_is_told(tmp_path, monkeypatch, is_meanwhile):
     """A server gives up a catalogue that it doubts, also while somebody checks: the others are looked at all the same."""
     directories = [tmp_path / name for name in "abc"]
-    with S3Server(directories):
+    with TinyServer(directories):
         pass
     gone = directories[0] / "catalog.sqlite"
 

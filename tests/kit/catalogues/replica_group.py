@@ -10,7 +10,7 @@ from pathlib import Path
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Membership, ReplicaId
-from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata import partitioning
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
@@ -45,7 +45,7 @@ class ReplicaGroup:
 
     def wanted(self, names: tuple[ReplicaId, ...]) -> dict[PartitionId, tuple[ReplicaId, ...]]:
         """Return a ring in which these replicas hold every partition."""
-        return {PartitionId(number): names for number in range(PARTITIONS_COUNT)}
+        return {PartitionId(number): names for number in range(partitioning.PARTITIONS_COUNT)}
 
     def open(self, name: str) -> ReplicaStore:
         """Open the store of a directory and start it."""
@@ -66,7 +66,9 @@ class ReplicaGroup:
     async def found(self, store: ReplicaStore) -> None:
         """Make the founding replicas of a store."""
         members = Membership(tuple(sorted(self.names)))
-        await store.bootstrap({PartitionId(number): members for number in range(PARTITIONS_COUNT)})
+        await store.bootstrap(
+            {PartitionId(number): members for number in range(partitioning.PARTITIONS_COUNT)}
+        )
 
     async def start(self) -> None:
         """Open all stores and name leaders."""

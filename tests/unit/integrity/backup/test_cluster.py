@@ -24,17 +24,19 @@ from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.nodes import export, write_hold
-from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
+from objstore.metadata.partitioning import partitions_of
 from objstore.model.errors import NotLeader
 from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import PARTITIONS, TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
 from tests.kit.waiting import wait_until
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 BUCKET = "data"
-ALL_PARTITIONS = range(PARTITIONS_COUNT)
+ALL_PARTITIONS = range(PARTITIONS)
 
 
 class Scene:
@@ -44,7 +46,7 @@ class Scene:
         self.directories = [folder / f"drive-{number}" for number in range(count)]
         self.to, self.restored = folder / "backups", folder / "restored"
         self._stack = stack
-        server = stack.enter_context(S3Server(self.directories, buckets=[BUCKET]))
+        server = stack.enter_context(TinyServer(self.directories, buckets=[BUCKET]))
         self.client = boto3.client("s3", **server.client_arguments())
         self.front = stack.enter_context(ClusterFront(self.directories, folder / "cluster.key"))
 
@@ -60,7 +62,7 @@ class Scene:
     def serve(self, made):
         """Restore a backup and return a client of it."""
         assert restore_backup(made.folder, [self.restored]).unreadable == []
-        server = self._stack.enter_context(S3Server([self.restored]))
+        server = self._stack.enter_context(TinyServer([self.restored]))
         assert b'objstore_jobs_paused{kind="lifecycle"} 1' in server.get("/_/metrics")[1]
         return boto3.client("s3", **server.client_arguments())
 
@@ -243,10 +245,10 @@ def test_a_backup_is_restored_onto_several_drives_and_regains_redundancy(scene, 
     assert (min(held) > 0, sum(held)) == (True, made.manifest.shards)
     assert check_store(places).is_whole
     bodies |= {"inline": b"inline", "copy": bodies["0"]}
-    with S3Server(places, syncs=False) as server:
+    with TinyServer(places) as server:
         wait_until(lambda: b"\nobjstore_data_in_place 1" in server.get("/_/metrics")[1])
     shutil.rmtree(places[-1])
-    with S3Server(places[:-1], syncs=False) as server:
+    with TinyServer(places[:-1]) as server:
         client = server.client()
         for key, body in bodies.items():
             assert client.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body

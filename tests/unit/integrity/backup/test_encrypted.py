@@ -16,8 +16,10 @@ from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.master_keys import master_key_notes
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.partitioning import partitions_of
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
+
+pytestmark = pytest.mark.usefixtures("tiny_layout")
 
 BODY = os.urandom(200_000)
 BUCKET = {"Bucket": "data"}
@@ -59,7 +61,7 @@ def configure(client):
 
 def serve(directory, key=None):
     arguments = [] if key is None else ["--kms-secret-key-file", str(key)]
-    return S3Server(directory, arguments=arguments, syncs=False)
+    return TinyServer(directory, arguments=arguments)
 
 
 @pytest.mark.parametrize("is_cluster", [False, True], ids=["standalone", "cluster"])
@@ -130,7 +132,7 @@ def test_the_default_ring_is_in_the_backup_until_it_is_protected(tmp_path):
 
 def test_a_damaged_copy_of_the_keys_does_not_hide_the_others(tmp_path):
     directories = [tmp_path / name for name in "abc"]
-    with S3Server(directories, buckets="data", syncs=False) as server:
+    with TinyServer(directories, buckets="data") as server:
         server.client().put_object(**BUCKET, Key="key", ServerSideEncryption="AES256")
     with closing(apsw.Connection(str(read_layout(directories).control_file))) as connection:
         connection.execute("UPDATE items SET value=x'00' WHERE key LIKE 'master-keys/names/%'")

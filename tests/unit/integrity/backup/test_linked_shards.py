@@ -14,8 +14,10 @@ from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.unit.integrity.backup.test_cluster import BUCKET, scene
+
+pytestmark = pytest.mark.usefixtures("tiny_layout")
 
 __all__ = ["scene"]
 
@@ -71,7 +73,7 @@ def test_each_origin_is_saved_and_restored_once(scene, monkeypatch, filesystem, 
     restored = restore_backup(made.folder, targets)
     assert restored.damaged + restored.unreadable + restored.warnings == []
     assert (stored_bodies(*targets), check_store(targets).is_whole) == (2, True)
-    with S3Server(targets) as server:
+    with TinyServer(targets) as server:
         client = boto3.client("s3", **server.client_arguments())
         for key, body in (("a", BODY[::-1]), ("kept/5", BODY), ("kept/9-copy", BODY)):
             assert client.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body

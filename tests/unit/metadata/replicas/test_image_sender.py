@@ -28,12 +28,14 @@ from objstore.metadata.sqlite.image_stage import staged
 from objstore.metadata.sqlite.partition_rows import Removal
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import DriveUnavailable
-from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.commands import CommandKit
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group
+from tests.kit.catalogues.tiny_stores import BUCKET
 from tests.kit.waiting import until
 
-BUCKET = bucket_record()
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 PARTITION = partitions_of(BUCKET.bucket_id, BUCKET.spread)[0]
 OBJECTS = 600
 

@@ -25,12 +25,12 @@ from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull, Unavailable
 from objstore.model.names import PartitionId
-from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.catalogues.commands import CommandKit
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group
+from tests.kit.catalogues.tiny_stores import BUCKET
 from tests.kit.waiting import until
 
-BUCKET = bucket_record()
 PARTITION = partitions_of(BUCKET.bucket_id, BUCKET.spread)[0]
 PARTITIONS = [PartitionId(number) for number in range(PARTITIONS_COUNT)]
 
@@ -58,6 +58,13 @@ class Drive:
         for directory, event in list(self.hanging.items()):
             if f"/{directory}/" in name:
                 event.wait(600)
+
+
+@pytest.fixture(autouse=True)
+def _layout(request):
+    """The system tests have the real number of partitions."""
+    if not request.node.get_closest_marker("system"):
+        request.getfixturevalue("tiny_layout")
 
 
 @pytest.fixture
@@ -689,7 +696,7 @@ def test_returning_replica_learns_the_commit_index_even_if_no_new_writes_arrive(
     async def scenario(group, client):
         keeper = group.keeper
         keeper.balance = LeaderBalance(steady_s=1_000)
-        await until(lambda: all(map(keeper.is_serving, PARTITIONS)))
+        await until(lambda: all(map(keeper.is_serving, group.wanted(group.names))))
         await until(lambda: len(set(cursors(tmp_path, group.names))) == 1)
         with monkeypatch.context() as patch:
             patch.setattr(ReplicaMachine, "is_behind", False)
