@@ -10,7 +10,17 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
+from objstore.importer import iam_admin
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.clients.importing import import_environment
+from tests.kit.clients.minio_admin import cheap_key
+
+WITHOUT_ARGON2 = """
+from objstore.api.minio import app
+from tests.kit.clients.minio_admin import cheap_key
+
+app.derive_key = cheap_key
+"""
 
 
 class Outcome(NamedTuple):
@@ -26,6 +36,15 @@ class Outcome(NamedTuple):
 def target():
     """The name of a bucket that does not exist yet."""
     return f"copy-{uuid.uuid4().hex[:12]}"
+
+
+@pytest.fixture
+def iam_server(monkeypatch, tmp_path_factory):
+    """Return a factory of destinations for identities. Both sides omit Argon2, which takes 0.1 seconds for each request."""
+    folder = tmp_path_factory.mktemp("site")
+    (folder / "sitecustomize.py").write_text(WITHOUT_ARGON2)
+    monkeypatch.setattr(iam_admin, "derive_key", cheap_key)
+    return lambda **variables: TinyServer(environment=variables | {"PYTHONPATH": str(folder)})
 
 
 @pytest.fixture

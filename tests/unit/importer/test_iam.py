@@ -12,12 +12,10 @@ from contextlib import suppress
 import pytest
 from botocore.config import Config
 
-from objstore.testing import S3Server
-
 
 @pytest.fixture
-def server():
-    with S3Server() as running:
+def server(iam_server):
+    with iam_server() as running:
         yield running
 
 

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.testing import S3Server
 from tests.kit.clients.minio_admin import allow, deny, policy
 from tests.kit.machines.slapd import Slapd, group_dn, user_dn
 from tests.unit.importer.test_iam import write_export
 
 
 @pytest.fixture
-def server(tmp_path_factory):
+def server(iam_server, tmp_path_factory):
     with Slapd(tmp_path_factory.mktemp("slapd")) as slapd:
         environment = {f"OBJSTORE_{k.upper()}": str(v) for k, v in slapd.settings().items()}
-        with S3Server(environment=environment, syncs=False) as running:
+        with iam_server(**environment) as running:
             yield running
 
 

@@ -13,7 +13,6 @@ from objstore.importer.minio.configuration import bucket_documents, server_warni
 from objstore.importer.minio.identities import read_identities
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
-from objstore.testing import S3Server
 from tests.unit.importer.test_iam import policy
 
 pytestmark = pytest.mark.filterwarnings("ignore:The HMAC key")
@@ -46,8 +45,8 @@ def account(parent, claims=(), signer=SECRET, **more):
 
 
 @pytest.fixture
-def server():
-    with S3Server(syncs=False) as running:
+def server(iam_server):
+    with iam_server() as running:
         yield running
 
 
