@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -59,4 +60,5 @@ def sources(files) -> list[Source]:
         if path.endswith(".py"):
             text = (ROOT / path).read_text(encoding="utf-8")
             found.append(Source(path, text, ast.parse(text, path)))
+            gc.freeze()  # The trees live until the end, so the garbage collector need not scan them.
     return found

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+from functools import cache
 
 import click
 
@@ -14,6 +15,7 @@ LINK = re.compile(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)")
 COMMAND_LINE = re.compile(r"objstore-node ([a-z][^`|>;&#\n]*)")
 
 
+@cache
 def anchors(text: str) -> set[str]:
     """Return what can stand behind `#` in a link to a page."""
     headings = re.findall(r"^#+ (.+)$", BLOCK.sub("", text), re.MULTILINE)

@@ -18,7 +18,7 @@ USERS = {
 def test_no_module_asks_for_root_in_its_own_way(sources) -> None:
     found = {name: set() for name in USERS}
     for source in sources:
-        if source.path.startswith("objstore/"):
+        if source.path.startswith("objstore/") and any(name in source.text for name in USERS):
             for node in ast.walk(source.tree):
                 if isinstance(node, ast.Attribute) and node.attr in found:
                     found[node.attr].add(source.path.removeprefix("objstore/"))
@@ -29,7 +29,7 @@ def test_no_module_recognizes_root_by_its_name(sources) -> None:
     comparisons = [
         f"{source.path}:{node.lineno}"
         for source in sources
-        if source.path.startswith("objstore/")
+        if source.path.startswith("objstore/") and "ROOT" in source.text
         for node in ast.walk(source.tree)
         if isinstance(node, ast.Compare)
         and any(

@@ -10,7 +10,7 @@ from objstore.timeouts import Timeouts
 from tests.kit.machines.tuning import with_timeouts
 
 _WORDS = "STALL|STALLED|HUNG|SUSPECT|SILENT|BEAT|LEASE|PROBE|TAKEOVER|FAILOVER|DEMOTE|HEDGE|GRACE|SLOW|TIMEOUT"
-_CONSTANT = re.compile(rf'(\w+)(?:\.|,\s+")((?:\w*_)?(?:{_WORDS})_(?:\w+_)?M?S(?:_MAX)?)"')
+_CONSTANT = re.compile(rf'\b(\w++)(?:\.|,\s+")((?:\w*_)?(?:{_WORDS})_(?:\w+_)?M?S(?:_MAX)?)"')
 _WHOLE_SET = re.compile(r'timeouts(\.current"|,\s+"current"|\.current = )')
 NOT_FAILURE_DETECTION = {
     "etcd_process.STOP_TIMEOUT_S": "the wait between SIGTERM and SIGKILL",

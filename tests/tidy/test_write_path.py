@@ -80,6 +80,7 @@ def test_only_the_write_path_submits_client_commands(sources):
         for source in sources
         if source.path.startswith("objstore/")
         and not source.path.startswith((*CATALOG, "objstore/service/writes/"))
+        and any(name in source.text for name in SUBMITS)
         for name in direct_writes(source.tree)
     }
     assert found == SERVER_USES, f"Submit these commands through {WRITE_PATH}"
@@ -89,10 +90,9 @@ def test_only_known_modules_write_without_a_requester(sources):
     found = {
         source.path
         for source in sources
+        if source.path.startswith("objstore/") and "is_from_server" in source.text
         for node in ast.walk(source.tree)
-        if source.path.startswith("objstore/")
-        and isinstance(node, ast.keyword)
-        and node.arg == "is_from_server"
+        if isinstance(node, ast.keyword) and node.arg == "is_from_server"
     }
     assert found == SERVER_WRITERS
 

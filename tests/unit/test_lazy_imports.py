@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 from collections import defaultdict
@@ -39,6 +40,7 @@ DURING_THE_START = (
 )
 """Prefixes of the modules that a server imports either during its start or never."""
 EXTRAS = {"aio_pika", "aiokafka", "nats", "redis"}
+INDENTED_IMPORT = re.compile(r"\n +(from \S+ )?import ")
 
 RECORDER = """
 import os, sys
@@ -61,7 +63,9 @@ def deferred():
     }
     for path in ROOT.rglob("*.py"):
         if path.relative_to(ROOT).parts[0] not in NOT_IN_A_SERVER:
-            found.update(imports_in_functions(ast.parse(path.read_text())))
+            text = path.read_text()
+            if INDENTED_IMPORT.search(text):  # Parsing every file is slow.
+                found.update(imports_in_functions(ast.parse(text)))
     return {name for name in found if not name.startswith(DURING_THE_START)}
 
 
