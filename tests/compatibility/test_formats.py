@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import enum
 import inspect
+from collections import defaultdict
 from contextlib import suppress
 from functools import cache
 
@@ -43,6 +44,7 @@ Only for structs with `array_like` and for named tuples, which encode positions 
 """
 
 
+@cache
 def short(name):
     return unprefixed(name).rpartition(".")[2]
 
@@ -55,7 +57,11 @@ def unprefixed(key):
 def has_layout(kind, name):
     """Return whether a class has the layout of a released record, apart from appended fields."""
     layout, released = discovery.layout_of(kind), RECORDS[name]
-    if layout is None or any(layout[key] != released[key] for key in ("encoding", "tag")):
+    if (
+        layout is None
+        or layout["encoding"] != released["encoding"]
+        or layout["tag"] != released["tag"]
+    ):
         return False
     renamed = {} if released["encoding"] == "map" else RENAMED_FIELDS.get(short(name), {})
     fields = [renamed.get(field, field) for field in released["fields"]]
@@ -67,18 +73,30 @@ def has_layout(kind, name):
 
 
 @cache
+def namesakes():
+    """Return the keys of `RECORDS` by release and class name."""
+    found = defaultdict(list)
+    for name in RECORDS:
+        found[name.partition(":")[0], short(name)].append(name)
+    return found
+
+
+@cache
+def classes_named(name):
+    return [kind for kind in discovery.classes() if kind.__name__ == name]
+
+
+@cache
 def successors(name):
     """Return the current classes that can be the released record: those with its name, or else renamed ones."""
-    own_name = short(name)
-    named = (kind for kind in discovery.classes() if kind.__name__ == own_name)
-    if found := [kind for kind in named if has_layout(kind, name)]:
+    if found := [kind for kind in classes_named(short(name)) if has_layout(kind, name)]:
         return found
     matching = [kind for kind in discovery.classes() if has_layout(kind, name)]
-    peers = [other for other in RECORDS if other.partition(":")[0] == name.partition(":")[0]]
+    release = name.partition(":")[0]
     return [
         kind
         for kind in matching
-        if not any(short(other) == kind.__name__ and has_layout(kind, other) for other in peers)
+        if not any(has_layout(kind, other) for other in namesakes()[release, kind.__name__])
     ]
 
 
