@@ -24,6 +24,12 @@ def lasting_usage(monkeypatch):
     monkeypatch.setattr("objstore.scheduling.accounts.monotonic", lambda: 1000.0)
 
 
+@pytest.fixture
+def short_queue(monkeypatch):
+    """Reject excess requests at once, instead of after a wait of 5 seconds."""
+    monkeypatch.setattr("objstore.scheduling.limits._WAITERS_MAX", 2)
+
+
 async def limit(root, kind, name, **values):
     status, answer = await root.api("PUT", "rate-limits", {"kind": kind, "name": name, **values})
     assert status == 200, answer
@@ -83,7 +89,7 @@ def test_bad_requests_are_explained_and_store_nothing(run):
 
 
 async def is_limited(root, send, subject):
-    """Return whether a limit of 1 request per second applies. Of 16 at once, it rejects those that would wait too long."""
+    """Return whether a limit of 1 request per second applies. Of 16 at once, it rejects those that do not fit in the queue."""
     await limit(root, *subject, requests_per_s=1)
     statuses = set()
     for done in asyncio.as_completed([send() for _ in range(16)]):
@@ -96,7 +102,7 @@ async def is_limited(root, send, subject):
     return 503 in statuses
 
 
-def test_no_credentials_escape_the_limit_of_their_user(run):
+def test_no_credentials_escape_the_limit_of_their_user(run, short_queue):
     async def play(web):
         root = Actor(web)
         await root.s3("PUT", "/box/k")
@@ -121,7 +127,7 @@ def test_no_credentials_escape_the_limit_of_their_user(run):
     run(play)
 
 
-def test_each_oidc_user_is_a_tenant_and_its_name_stays_whole(run, lasting_usage):
+def test_each_oidc_user_is_a_tenant_and_its_name_stays_whole(run, short_queue, lasting_usage):
     async def play(web):
         root, sub = Actor(web), "a/b#c\n\x1b[2J"
         await root.s3("PUT", "/box/k")
@@ -142,7 +148,7 @@ def test_each_oidc_user_is_a_tenant_and_its_name_stays_whole(run, lasting_usage)
         run(play)
 
 
-def test_an_ldap_user_is_limited_with_its_keys(story):
+def test_an_ldap_user_is_limited_with_its_keys(story, short_queue):
     @story
     async def _(store):
         root, alice = Actor(store.web), await store.sign_in("alice")
