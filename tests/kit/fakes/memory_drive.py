@@ -8,6 +8,7 @@ damage behaves alike.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 
 from objstore.model.errors import (
     Corrupt,
@@ -151,13 +152,9 @@ class MemoryDrive:
         """See `Drive.list_page`. Pages are tiny, so that every caller has to continue."""
         self._check_in_service()
         wanted = f"{directory:02x}"
-        names = [
-            name
-            for name in sorted(self.files)
-            if name > cursor.decode()
-            and (shard_id := parse_name(name)) is not None
-            and directory_name(shard_id) == wanted
-        ]
+        names = sorted(
+            name for name in self.files if _directory_of(name) == wanted and name > cursor.decode()
+        )
         return NamePage(tuple(names[:2]), names[1].encode() if names[2:] else b"")
 
     def _check_in_service(self) -> None:
@@ -197,3 +194,10 @@ class MemoryDrive:
         data = memoryview(file)[PREFIX_BYTES + aligned_start : PREFIX_BYTES + aligned_stop]
         check_chunks(decode_prefix(file[:PREFIX_BYTES]), first_chunk=first_chunk, data=data)
         return data[start - aligned_start : stop - aligned_start]
+
+
+@lru_cache(maxsize=4096)
+def _directory_of(name: str) -> str | None:
+    """Cached, because a sweep asks for each file once per directory."""
+    shard_id = parse_name(name)
+    return None if shard_id is None else directory_name(shard_id)

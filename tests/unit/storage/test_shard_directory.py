@@ -6,6 +6,7 @@ import errno
 import os
 import resource
 import shutil
+from functools import cache
 
 import pytest
 
@@ -154,6 +155,11 @@ def test_write_syncs_the_file_before_the_link_and_the_directory_after(serve, mak
     assert system.calls == ["open_unnamed", "allocate", "write", "sync", "link_unnamed", "sync"]
 
 
+@cache
+def counting(size):
+    return b"".join(number.to_bytes(4, "big") for number in range(size // 4 + 1))[:size]
+
+
 @pytest.fixture
 def aligned():
     """Allocates aligned buffers, like those of an upload."""
@@ -161,7 +167,7 @@ def aligned():
 
     def _aligned(size):
         view = buffers.take(size)
-        view[:] = b"".join(number.to_bytes(4, "big") for number in range(size // 4 + 1))[:size]
+        view[:] = counting(size)
         return view
 
     return _aligned
