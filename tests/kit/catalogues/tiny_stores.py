@@ -19,7 +19,9 @@ from tests.kit.machines.warm_server import FEW_FOLDERS, PARTITIONS, WarmServer, 
 
 __all__ = ["BUCKET", "PARTITIONS", "TINY", "TinyServer", "tiny_layout"]
 
-TINY = few_partitions(PARTITIONS) | FEW_FOLDERS
+TINY = (
+    few_partitions(PARTITIONS) | FEW_FOLDERS | {"objstore.replication.layouts.DATA_PARTITIONS": 64}
+)
 BUCKET = next(
     one for one in map(bucket_record, count(1)) if partitions_of(one.bucket_id, 1)[0] < PARTITIONS
 )
@@ -28,7 +30,7 @@ BUCKET = next(
 
 @pytest.fixture
 def tiny_layout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Use the layout in this process for one test."""
+    """Use the layout in this process until the test ends or calls `monkeypatch.undo`."""
     import_product()  # A module that was imported later would keep the overrides.
     tune(TINY, monkeypatch.setattr)
 

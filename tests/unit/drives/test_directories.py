@@ -31,6 +31,8 @@ from objstore.storage.posix_drive import DriveSettings
 from objstore.storage.store_mark import read_mark
 from objstore.storage.system import SYSTEM
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 SETTINGS = DriveSettings(threads=1, reserve_bytes=0)
 
 

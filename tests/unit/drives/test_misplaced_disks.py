@@ -19,6 +19,8 @@ from tests.kit.machines.files import fingerprint, swap
 from tests.kit.waiting import until
 from tests.unit.drives.test_monitor import open_node
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 
 @pytest.fixture(autouse=True)
 def quick(set_timeouts):

@@ -18,6 +18,7 @@ from objstore.drives import failed_mount, monitor
 from objstore.drives.directories import DataDirectory
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.monitor import DriveState, check_directory, verify_writable
+from objstore.metadata import partitioning
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, FORMAT_VERSION
 from objstore.metadata.state_machine.commands import OpenShard
@@ -28,7 +29,6 @@ from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
-from objstore.placement import METADATA_PARTITIONS
 from objstore.server.backends.multidrive import open_multidrive
 from objstore.server.backends.standalone import open_directories
 from objstore.server.request_path import Process
@@ -184,7 +184,7 @@ class Node:
         return (await self.catalog.find(BUCKET, key)).version.body.data
 
     def is_led(self):
-        return self.host.statistics().states["leader"] == METADATA_PARTITIONS
+        return self.host.statistics().states["leader"] == partitioning.PARTITIONS_COUNT
 
     def is_whole(self):
         states = self.host.statistics().states

@@ -5,10 +5,15 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import pytest
+
 from objstore.membership import catalog_copies
 from objstore.membership.catalog_copies import ShardLoss, count_loss
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from tests.kit.catalogues.tiny_stores import PARTITIONS
 from tests.unit.drives.test_monitor import BUCKET, open_node
+
+pytestmark = pytest.mark.usefixtures("tiny_layout")
 
 RINGS = SimpleNamespace(homes=lambda *_: ["d1", "d2", "d4"])
 """Each block has a copy on these drives. Those of a degraded extent are on `d1` and `d3`."""
@@ -25,7 +30,9 @@ def test_objects_are_counted_once_and_a_slow_count_is_extrapolated(tmp_path, mon
                 )
 
     def count(**lost):
-        return count_loss({str(tmp_path / "d0" / CATALOG_FILE_NAME): range(256)}, lost, RINGS)
+        return count_loss(
+            {str(tmp_path / "d0" / CATALOG_FILE_NAME): range(PARTITIONS)}, lost, RINGS
+        )
 
     asyncio.run(fill())
     monkeypatch.setattr(catalog_copies, "_BATCH", 4)

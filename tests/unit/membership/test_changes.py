@@ -19,6 +19,8 @@ from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings, read_rings
 from tests.unit.membership.conftest import add_node, address_of
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 STORED_BYTES = 12_000_000_000
 
 

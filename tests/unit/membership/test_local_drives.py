@@ -38,6 +38,8 @@ from tests.kit.fakes.router_client import RouterClient, router_with
 from tests.kit.machines.files import fingerprint, swap
 from tests.unit.membership.conftest import add_node
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 STORE = "5" * 32
 
 

@@ -19,6 +19,8 @@ from objstore.replication.data_rings import read_rings, update_ring
 from tests.kit.fakes.peer_nodes import SetClock
 from tests.unit.membership.conftest import add_node, address_of
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 ABSENT_S = 900
 
 

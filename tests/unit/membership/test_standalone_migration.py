@@ -28,6 +28,8 @@ from objstore.storage.layout import read_identity
 from objstore.storage.system import SYSTEM
 from tests.kit.machines.old_stores import unpack_store
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 SECRET = new_secret(bytes(32))
 BUCKET = "buckets/objects"
 

@@ -22,6 +22,8 @@ from objstore.observability.health import NodeState
 from objstore.server.node import open_node
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 
 class Clock:
     def now(self):

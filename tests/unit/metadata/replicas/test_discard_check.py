@@ -16,6 +16,8 @@ from objstore.metadata.state_machine.commands import OpenShard
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
 
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+
 BUCKET = bucket_record()
 RETRY_TIMEOUT_S = 600.0
 """For a busy machine: an answer that is right ends the wait."""
