@@ -5,7 +5,6 @@ OBJSTORE_SCHEDULES=100000 OBJSTORE_SEED=0 .venv/bin/python -m pytest -s tests/si
 
 from __future__ import annotations
 
-import gc
 import inspect
 import os
 import re
@@ -32,9 +31,6 @@ FIRST_SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 @pytest.fixture(autouse=True)
 def small_cluster(monkeypatch):
     prepare(monkeypatch)
-    gc.freeze()  # Schedules leave many cycles, and each collection would also scan all of pytest's objects.
-    yield
-    gc.unfreeze()
 
 
 @pytest.mark.timeout(max(1200, SCHEDULES))
