@@ -18,7 +18,7 @@ from types import SimpleNamespace
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.clients.bucket_replication import (
     OFF,
     ON,
@@ -36,13 +36,15 @@ from tests.needs import program, require
 
 MIB = 2**20
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
+PROMPT = {"objstore.jobs.change_log._SAVE_S": 0.1, "objstore.jobs.change_log._ACTIVE_POLL_S": 0.5}
+"""The status of a replication follows its saved cursor, so the tests would mostly wait for the next save."""
 
 
 @pytest.fixture(scope="module")
 def sites():
     """Two servers. The change log of `a` holds about 250 changes, and its lifecycle day lasts a second."""
     arguments = ["--change-log-bytes=40000", "--lifecycle-day-s=1", "--allow-sse-c-over-http"]
-    with S3Server(arguments=arguments, syncs=False) as a, S3Server(syncs=False) as b:
+    with TinyServer(arguments=arguments, tuned=PROMPT) as a, TinyServer(tuned=PROMPT) as b:
         yield SimpleNamespace(a=a, b=b, one=a.client(), two=b.client())
 
 

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore.testing import S3Server
-from tests.e2e.test_bucket_replication import plain_s3, wait_for_status, write_samples
+from tests.e2e.test_bucket_replication import PROMPT, plain_s3, wait_for_status, write_samples
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.clients.bucket_replication import (
     ON,
     admin,
@@ -34,7 +34,7 @@ from tests.needs import program, require
 
 @pytest.fixture(scope="module")
 def sites():
-    with S3Server(syncs=False) as a, S3Server(syncs=False) as b:
+    with TinyServer(tuned=PROMPT) as a, TinyServer(tuned=PROMPT) as b:
         set_target(a, "peer", b)
         yield SimpleNamespace(a=a, b=b, one=a.client(), two=b.client())
 
