@@ -23,6 +23,7 @@ from hypothesis import HealthCheck, settings
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
+from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.etcd_versions import etcd_programs
@@ -58,14 +59,6 @@ def pytest_collection():
     finally:
         gc.freeze()
         gc.enable()
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _unmeasured_subprocesses():
-    """Keep the pytest runs that tests start from measuring coverage. They would take themselves for workers of this run."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.delenv("SLIPCOVER_ENABLED", raising=False)
-        yield
 
 
 DISK_TESTS = (
@@ -170,6 +163,13 @@ def etcd_members(etcd_program, tmp_path_factory):
     """Give three members to tests that let one of them die at a time."""
     with EtcdMembers(etcd_program, tmp_path_factory.mktemp("etcd-members")) as members:
         yield members
+
+
+@pytest.fixture
+def own_cluster():
+    """Admit a test that starts a cluster without `MixedCluster`, which waits for its slot itself."""
+    with cluster_slot():
+        yield
 
 
 @pytest.fixture

@@ -172,6 +172,7 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
 
 
 @pytest.mark.system(long=True)
+@pytest.mark.usefixtures("own_cluster")
 def test_a_cluster_serves_through_a_gateway_and_survives_new_addresses(kubelet, pattern) -> None:
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
     api.deploy(*CLUSTER, *QUICK, "rootKeys.existingSecret=root", "gateways.enabled=true")

@@ -37,6 +37,7 @@ def test_grafana_has_no_default_password() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("own_cluster")
 def test_a_cluster_serves_behind_its_balancer_and_is_scraped(tmp_path, pattern) -> None:
     require("haproxy")
     require("prometheus")

@@ -98,6 +98,7 @@ def released_cluster(directory):
         yield compose, url
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_the_released_image_is_upgraded_and_rolled_back_without_a_failed_request(tmp_path) -> None:
     old, old_with_new_etcd = released_image(RELEASED, "12"), released_image(RELEASED, "13")
     with (

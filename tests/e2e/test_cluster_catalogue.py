@@ -50,6 +50,7 @@ from tests.console.conftest import running_browser, sign_in, watched
 from tests.kit.clients.processes import answering_processes, scatter, workers_of
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
+from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.files import wipe
 from tests.kit.machines.tuning import with_timeouts
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
@@ -84,7 +85,7 @@ COMMAND = ".venv/bin/python -m pytest -q tests/e2e/test_cluster_catalogue.py"
 @pytest.fixture(scope="module")
 def cluster(etcd_program):
     """Give four nodes that run; the second one serves with two processes, the last one has no directory."""
-    with quick_directory() as folder, ExitStack() as stack:
+    with cluster_slot(), quick_directory() as folder, ExitStack() as stack:
         secret = folder / "cluster.key"
         secret.write_text(new_secret(bytes(range(32))).text, encoding="ascii")
         secret.chmod(0o600)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.system
 
 
 @pytest.fixture
-def server(tmp_path, monkeypatch):
+def server(own_cluster, tmp_path, monkeypatch):
     """Give a way to make servers of one list, which find what is in `path` on their PATH."""
     secret = tmp_path / "cluster.key"
     secret.write_text(new_secret(bytes(range(32))).text, encoding="ascii")

@@ -29,7 +29,7 @@ TUNED = QUICK | {
 
 
 @pytest.fixture
-def nodes(tmp_path, etcd_program):
+def nodes(own_cluster, tmp_path, etcd_program):
     """Give three nodes of one list that have not started; the first one has the store in `old`."""
     secret = tmp_path / "cluster.key"
     secret.write_text(new_secret(bytes(range(32))).text, encoding="ascii")

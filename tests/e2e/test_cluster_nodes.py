@@ -33,6 +33,7 @@ from objstore.config.control_address import parse_control
 from objstore.model.names import NodeId
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import node, silent_address
+from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.cut_link import Cut, open_link
 from tests.kit.machines.etcd_process import EtcdProcess
 from tests.kit.machines.warm_server import QUICK, WarmServer
@@ -97,6 +98,7 @@ def stage(tmp_path_factory, etcd):
     stage = Stage(tmp_path_factory.mktemp("cluster"), etcd)
     stage.servers = [stage.server(number) for number in range(len(HOSTS))]
     with stage.kept, stage.listening, ExitStack() as stack, ThreadPoolExecutor(len(HOSTS)) as pool:
+        stack.enter_context(cluster_slot())
         for server in stage.servers:
             stack.callback(server.close)
         list(pool.map(WarmServer.start, stage.servers))  # none is ready before it has met the other

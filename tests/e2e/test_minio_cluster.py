@@ -65,6 +65,7 @@ def succeeds(client, call, body=b""):
     return (answer.status, answer.body) == (200, body)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_cluster_forms_and_survives_a_change_of_the_root_password(tmp_path, etcd_program):
     # Addresses of their own keep the peer ports, which follow from the S3 port, apart from those of other tests.
     network = f"127.{random.SystemRandom().randrange(100, 250)}.{os.getpid() % 250}"

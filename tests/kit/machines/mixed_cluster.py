@@ -35,6 +35,7 @@ from botocore.credentials import Credentials
 
 from objstore.testing.forks import ServerProcess
 from tests.kit.clients.processes import ONE_PROCESS
+from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.etcd_process import ONE_THREAD, find_etcd
 from tests.kit.machines.fork_server import fork_program, run_program
 from tests.kit.machines.ports import reserved_ports
@@ -130,6 +131,8 @@ class MixedCluster:
         self._clock_offset_s = clock_offset_s
         self._fork_options: dict[str, Any] = {"tuned": tuned, "clock_offset_s": clock_offset_s}
         self._reservation = ExitStack()
+        if nodes > 1:
+            self._reservation.enter_context(cluster_slot())
         self._first_port = self._reservation.enter_context(
             reserved_ports(nodes * _PORTS_PER_NODE, first=first_port)
         )
