@@ -7,17 +7,15 @@ BIN := .venv/bin
 # tests/tidy is one of the gates.
 PYTEST_ARGS = $(TEST_ARGS) --ignore tests/tidy --file-times=results/times/$@.tsv
 PYTEST = $(BIN)/python -m pytest $(PYTEST_ARGS)
-# SlipCover costs almost no time, whereas a tracer makes the tests half as fast on Python 3.11. It is imported before pytest.
-MEASURED_PYTEST = $(BIN)/python -m slipcover --source objstore --json --out results/coverage.json \
-	-m pytest -W "ignore:Module already imported so cannot be rewritten; slipcover" $(PYTEST_ARGS)
+MEASURED = -p no:slipcover -p tests.line_coverage --coverage-to=results/coverage/$@
 IN_MEMORY = TMPDIR="$$($(PYTHON) -I tools/temporary_directory.py)"
 DATA ?= ./data
 ARGS ?=
 SEED ?= 1
 SCHEDULES ?= 100000
 SECONDS ?= 60
-# More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
-TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,4) --dist worksteal
+WORKERS ?= auto
+TEST_ARGS ?= -n $(WORKERS) --dist worksteal
 COVERAGE ?=
 ENGINE ?= docker
 COVERAGE_PERCENT_MIN := 93
@@ -30,7 +28,7 @@ unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHO
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
 .PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
-.PHONY: test-all test-all-status arm64 test-arm64 test-kit check-extended ci-machine actionlint image-smoke release audit
+.PHONY: test-changed test-all test-all-status arm64 test-arm64 test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -43,13 +41,19 @@ run: setup ## Serve S3 on http://127.0.0.1:9000 with data under ./data (DATA=DIR
 cluster: setup etcd ## Start a three-node trial cluster on this machine (as root, each node gets a network namespace)
 	@$(BIN)/python -m tests.kit.machines.trial_cluster
 
-test: announce-test gates test-fast ## Run the static checks and the fast tests
-	@echo 'make test: passed. Cluster, fault, client and browser tests were not run: use `make test-system`.'
+test: announce-test format-check lint contracts ## Run the quick static checks, the pure tests, and every feature through a server
+	@rm -rf results/coverage
+	$(IN_MEMORY) $(PYTEST) $(if $(COVERAGE),$(MEASURED)) -m core
+	@$(BIN)/python -m tests.needs --other-tiers
 
-test-fast: setup ## Run only the fast tests (COVERAGE=1 also enforces the coverage threshold)
-	@mkdir -p results && rm -f results/coverage.json
-	$(IN_MEMORY) $(if $(COVERAGE),$(MEASURED_PYTEST),$(PYTEST)) -m "not system"
-	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage.json --out /dev/null --fail-under $(COVERAGE_PERCENT_MIN) \
+test-changed: setup ## Run the fast tests that your changes can affect (ARGS=--list; ARGS='-m "not extended"' adds system tests)
+	$(IN_MEMORY) $(PYTEST) -p tools.changed_tests.plugin -m "not system" $(ARGS)
+
+# REST=1 omits what `make test` has just run, and adds to its coverage.
+test-fast: announce-test-fast setup ## Run all tests that need only .venv (COVERAGE=1 also enforces the coverage threshold)
+	@rm -rf results/coverage/$(if $(REST),$@)
+	$(IN_MEMORY) $(PYTEST) $(if $(COVERAGE),$(MEASURED)) -m "not system$(if $(REST), and not core)"
+	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage/*/*.json --out results/coverage.json --fail-under $(COVERAGE_PERCENT_MIN) \
 		> results/coverage.txt; status=$$?; echo "Line coverage (at least $(COVERAGE_PERCENT_MIN)%):" $$(tail -1 results/coverage.txt); exit $$status)
 
 # Otherwise every worker of the first run compiles all test modules, at the same time as the others.
@@ -59,7 +63,7 @@ test-bytecode: setup
 
 # Otherwise the first deployment test builds them, while the others occupy their workers to wait for it.
 test-images: setup
-	nice -n 19 $(BIN)/python -m tests.deploy.containers
+	$(BIN)/python -m tests.deploy.containers
 
 test-system: announce-test-system setup clients etcd etcd-versions ## Run the long tests: clusters, faults, clients, deployments, the web console
 	$(PYTEST) -m "system and not extended"
@@ -85,7 +89,7 @@ test-arm64: arm64 etcd ## Run the test kit's tests and a cluster of mixed archit
 test-kit: setup ## Run only the fast tests of the test kit, objstore.testing
 	$(PYTEST) -m "not system" tests/unit/testing --ignore-glob "*/test_fork*.py"
 
-check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, both test tiers
+check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, the fast and system tests
 	.ci/run
 
 check-extended: ## Run the scheduled pipeline: all clients, the system tests and the extended tests
@@ -146,7 +150,7 @@ types: setup ## Check types
 tidy: setup ## Check the project's conventions (tests/tidy)
 	$(BIN)/python -m pytest -q tests/tidy
 
-needs: announce-test announce-test-system ## Show how long each test tier takes and what it will skip on this machine
+needs: announce-test announce-test-fast announce-test-system ## Show how long each test tier takes and what it will skip on this machine
 
 needs-check: setup ## Fail unless this machine has every prerequisite that CI requires
 	@$(BIN)/python -m tests.needs --check
@@ -167,9 +171,8 @@ clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wi
 etcd: setup ## Download etcd into .tools/ unless it is installed
 	@$(BIN)/python tools/etcd.py
 
-# With the lowest priority, so that CI can compile etcd while the fast tests leave a core idle.
 etcd-versions: setup ## Put etcd 3.4 to 3.7 into .tools/etcd/ for the system tests (needs Debian and Go)
-	@nice -n 19 $(BIN)/python tools/etcd.py versions
+	@$(BIN)/python tools/etcd.py versions
 
 build: setup ## Build the wheel into dist/
 	rm -f dist/*.whl

@@ -1,6 +1,7 @@
 """Test prerequisites that a machine may lack, and the reports about them.
 
     python3 -m tests.needs [test] [test-system]     prints each tier's duration and what it will skip on this machine
+    python3 -m tests.needs --other-tiers            prints what the other targets add to `make test`
     .venv/bin/python -m tests.needs --check         fails unless this machine has everything that CI requires
 
 A test calls `require` with the name of a prerequisite and is skipped if it is missing. Nothing else in tests/ may skip.
@@ -21,12 +22,19 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-FAST, SYSTEM = "test", "test-system"
+CORE, FAST, SYSTEM = "test", "test-fast", "test-system"
 """The tiers, named by their make targets. tests/tiers.py assigns tests to them."""
-MINUTES = {FAST: 14, SYSTEM: 28}
+MINUTES = {CORE: 3, FAST: 9, SYSTEM: 22}
 """The duration of each tier on two idle cores."""
-INSTALLED_MB = {FAST: 400, SYSTEM: 1120}
+INSTALLED_MB = {CORE: 400, FAST: 400, SYSTEM: 1120}
 """The size of the environments and tools that each tier needs in the checkout."""
+OTHER_TIERS = {
+    "gates": "type checks and the project's conventions (1 minute)",
+    FAST: f"the other unit, HTTP, simulation and compatibility tests ({MINUTES[FAST]} minutes)",
+    SYSTEM: f"clusters, crashes, upgrades, other clients and the browser ({MINUTES[SYSTEM]} minutes; some need root)",
+    "test-extended": "slower variants of the system tests",
+    "test-changed": "the fast tests that your changes can affect",
+}
 current_tier = SYSTEM
 """The tier of the running test."""
 
@@ -231,7 +239,7 @@ NEEDS = {
         "metrics, warnings, jobs and recovery on standalone backends",
         tmpfs(24),
         "give the container more shared memory (--shm-size)",
-        tiers=(FAST, SYSTEM),
+        tiers=(CORE, FAST, SYSTEM),
     ),
     "large-tmpfs": Need(
         "metrics, warnings, jobs and recovery in a cluster",
@@ -317,7 +325,10 @@ NEEDS = {
     "kafka": Need("notifications to Kafka", built("kafka", "jars", "java"), f"{GET} (needs Maven)"),
     "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
     "slapd": Need(
-        "sign-in with LDAP", programs("slapd", "slapadd"), f"{GET} as root", tiers=(FAST, SYSTEM)
+        "sign-in with LDAP",
+        programs("slapd", "slapadd"),
+        f"{GET} as root",
+        tiers=(CORE, FAST, SYSTEM),
     ),
     "samba": Need(
         "sign-in with Active Directory",
@@ -423,6 +434,9 @@ def announce(tier: str) -> None:
 if __name__ == "__main__":
     if sys.argv[1:] == ["--check"]:
         check()
+    elif sys.argv[1:] == ["--other-tiers"]:
+        print("make test: passed. The other targets add:")
+        print("\n".join(f"    make {name:<15}{adds}" for name, adds in OTHER_TIERS.items()))
     else:
         for chosen in sys.argv[1:] or MINUTES:
             announce(chosen)

@@ -1,8 +1,8 @@
-"""The two test tiers, as a pytest plugin.
+"""The test tiers, as a pytest plugin.
 
-`make test-system` runs the tests with the marker `system`, and `make test` runs all others. Every test under
+`make test-system` runs the tests with the marker `system`, and `make test-fast` runs all others. Every test under
 `SYSTEM_DIRECTORIES` gets the marker. Mark any other test that takes more than about 5 seconds, or that needs etcd, root or a
-program outside `.venv`.
+program outside `.venv`. `make test` runs the fast tests that `tests/core.py` lists, which get the marker `core`.
 
 In CI, a skipped or expected-to-fail test counts as a failure, unless `needs.OPTIONAL_IN_CI` lists its prerequisite.
 """
@@ -19,10 +19,15 @@ from typing import TypeVar
 import pytest
 
 from tests import needs
+from tests.core import CORE_PATHS
+from tests.kit.machines.cluster_slots import CORES
 
 SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
 SYSTEM_TIER = "system and not extended"
 """The marker expression of `make test-system`."""
+REST_OF_FAST_TIER = "not system and not core"
+"""What CI runs after `make test`."""
+WORKERS_MAX = 12
 Amount = TypeVar("Amount")
 
 
@@ -50,24 +55,44 @@ def declares_system_tests(path: Path) -> bool:
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Spare each worker of the system tier the import of the files that have only fast tests."""
-    is_skippable = config.option.markexpr == SYSTEM_TIER and collection_path.match("test_*.py")
-    return (is_skippable and not declares_system_tests(collection_path)) or None
+    """Spare each worker the import of the files that have no test of its tier."""
+    if not collection_path.match("test_*.py"):
+        return None
+    tier, path = config.option.markexpr, os.path.relpath(collection_path, config.rootpath)
+    if tier == SYSTEM_TIER:
+        return not declares_system_tests(collection_path) or None
+    if tier == REST_OF_FAST_TIER:
+        return path.startswith((*CORE_PATHS, *SYSTEM_DIRECTORIES)) or None
+    return (tier == "core" and not path.startswith(CORE_PATHS)) or None
 
 
 def pytest_itemcollected(item):
     if item.nodeid.startswith(SYSTEM_DIRECTORIES):
         item.add_marker("system")
+    if item.nodeid.startswith(CORE_PATHS) and not item.get_closest_marker("system"):
+        item.add_marker("core")
     if item.get_closest_marker("system") and not declares_system_tests(item.path):
         raise pytest.UsageError(
             f"`make test-system` would not collect {item.nodeid}: write `pytest.mark.system` in its file"
         )
 
 
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers():
+    """One more than the cores, because tests often wait. Each worker imports all tests, so very many would not pay."""
+    return min(CORES + 1, WORKERS_MAX)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
     if worker := getattr(config, "workerinput", None):
         items[:] = long_tests_first(items, worker["workercount"])
+
+
+def is_long(item):
+    """Return whether a test is marked `system(long=True)`, or is a system test with `cluster` in its ID."""
+    markers = item.iter_markers("system")
+    return any(marker.kwargs.get("long") or "cluster" in item.nodeid for marker in markers)
 
 
 def long_tests_first(items, workers):
@@ -78,8 +103,7 @@ def long_tests_first(items, workers):
     """
     long, rest = [], []
     for item in items:
-        is_long = any(marker.kwargs.get("long") for marker in item.iter_markers("system"))
-        (long if is_long else rest).append(item)
+        (long if is_long(item) else rest).append(item)
     ordered, lanes = [], (workers + 1) // 2
     for worker in range(workers):
         end = len(ordered) + (len(items) - len(ordered)) // (workers - worker)
@@ -118,7 +142,8 @@ def fail_skip_in_ci(report):
 def pytest_terminal_summary(terminalreporter):
     """Report what each tier did not test on this machine, and the remedy."""
     skipped = terminalreporter.stats.get("skipped", [])
-    for tier in needs.MINUTES:
+    is_core = terminalreporter.config.option.markexpr == "core"
+    for tier in (needs.CORE if is_core else needs.FAST, needs.SYSTEM):
         lines = needs.closing_lines(
             report.longrepr[2]
             for report in skipped

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.core import CORE_PATHS
 from tests.needs import FAST, NEEDS, Need, closing_lines, require
 from tests.tiers import long_tests_first
 
@@ -20,6 +21,7 @@ def test_only_the_table_of_needs_skips_tests(sources) -> None:
         f"{source.path}:{node.lineno}"
         for source in sources
         if source.path.startswith("tests/") and source.path != "tests/needs.py"
+        if "skip" in source.text.lower()
         for node in ast.walk(source.tree)
         if isinstance(node, ast.Call) and getattr(node.func, "attr", "") in SKIPPING
     ]
@@ -31,6 +33,12 @@ def test_every_need_is_one_of_a_test(sources) -> None:
     texts = "".join(source.text for source in sources if source.path.startswith("tests/"))
     asked = set(re.findall(r"""(?:require|built)\("([\w-]+)"\)""", texts))
     assert asked == set(NEEDS)
+
+
+def test_every_core_path_has_tests(files) -> None:
+    """A renamed file would silently leave `make test`."""
+    tests = [path for path in files if "/test_" in path]
+    assert [core for core in CORE_PATHS if not any(path.startswith(core) for path in tests)] == []
 
 
 def test_the_end_of_a_report_counts_what_was_left_out(monkeypatch) -> None:
@@ -62,7 +70,7 @@ def test_half_of_the_workers_start_with_long_tests_and_none_is_lost(
 
     def item(name):
         marker = pytest.mark.system(long=name.isupper())
-        return SimpleNamespace(name=name, iter_markers=lambda _: [marker])
+        return SimpleNamespace(name=name, nodeid=name, iter_markers=lambda _: [marker])
 
     ordered = long_tests_first([item(name) for name in names], workers)
     assert "".join(test.name for test in ordered) == expected

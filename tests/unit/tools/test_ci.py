@@ -16,8 +16,8 @@ case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 INSTALLATION = ("setup", "client-programs", "clients", "etcd")
 BEFORE_TESTS = (*INSTALLATION, "test-bytecode", "gates", "docs-site", "smoke")
 BESIDE_FAST_TESTS = ("fresh-machines", "test-images", "etcd-versions")
-BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, *BESIDE_FAST_TESTS, "test-fast", "needs-check")
-STEPS = (*BEFORE_SYSTEM_TESTS, "test-system")
+BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, *BESIDE_FAST_TESTS, "test", "needs-check")
+STEPS = (*BEFORE_SYSTEM_TESTS, "test-fast", "test-system")
 
 
 def run_ci(directory, *arguments: str, failing: str = "nothing") -> tuple[int, str, list[str]]:
@@ -49,7 +49,7 @@ def test_failed_step_fails_the_pipeline_and_is_shown(tmp_path, step):
     assert code != 0
     assert f"{step} is broken" in output
     assert "everything passed" not in output
-    assert ("test-fast" in called) == (step not in BEFORE_TESTS)
+    assert ("test" in called) == (step not in BEFORE_TESTS)
     assert ("test-system" in called) == (step not in BEFORE_SYSTEM_TESTS)
 
 
