@@ -26,8 +26,7 @@ from objstore.placement.ring import _RingRecord
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from objstore.service.pitr.records import RestoreRun
 from tests.compatibility import discovery
-from tests.compatibility.pinned import PINNED
-from tests.compatibility.released import load_sample
+from tests.compatibility.released import RELEASES, load_sample
 from tests.compatibility.test_formats import RECORDS, short, successors
 
 RELEASED_LEVELS = {"fadf873": 1, "d37f80e8": 2, "a852f77c": 3, "901fdc7c": 4, "a60ea06e": 5}
@@ -111,7 +110,7 @@ def new_formats(commit):
 
 def test_new_commands_and_stored_fields_belong_to_a_feature():
     """Without a row in `FEATURES`, an older node would drop the field, or treat the command as corruption."""
-    new = {commit: new_formats(commit) for commit in PINNED}
+    new = {commit: new_formats(commit) for commit in RELEASES}
     assert set().union(*new.values()) >= SAFE_TO_DROP
     levels = {name: feature.level for feature in FEATURES for name in feature.formats}
     for commit, names in new.items():
@@ -139,7 +138,7 @@ def test_gated_fields_are_last_and_in_order_of_level():
         assert in_order == sorted(in_order), kind
 
 
-@pytest.mark.parametrize("commit", PINNED)
+@pytest.mark.parametrize("commit", RELEASES)
 def test_released_fields_take_no_new_types_or_enum_values(commit):
     """The gate cannot see these, and an older node cannot decode them. Put the new value into a new field."""
     released = released_fields(commit)

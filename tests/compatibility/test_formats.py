@@ -18,8 +18,7 @@ import pytest
 
 from objstore.model.errors import ObjstoreError, error_from_parts
 from tests.compatibility import discovery
-from tests.compatibility.pinned import section_of_all
-from tests.compatibility.released import differences
+from tests.compatibility.released import differences, section_of_all
 
 FORMATS = {
     section: section_of_all("formats.json", section)

@@ -7,15 +7,14 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.compatibility.pinned import PINNED
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample
 
 pytestmark = pytest.mark.system
 
 PROSE = ("description", "summary")
 
 
-@pytest.fixture(params=PINNED)
+@pytest.fixture(params=RELEASES)
 def released(request):
     return load_sample("openapi.json", request.param)
 

@@ -25,7 +25,14 @@ from tests.tiers import extended
 
 BUCKET = "upgrade"
 SERVICES = "services"
-VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0", "901fdc7c": "0.3.0"}
+VERSIONS = {
+    "fadf873": "0.1.0",
+    "d37f80e8": "0.1.0",
+    "a852f77c": "0.2.0",
+    "901fdc7c": "0.3.0",
+    "a60ea06e": "0.4.0",
+}
+LAST_OTHER_VERSION = [commit for commit in RELEASES if VERSIONS[commit] != __version__][-1]
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 LONG_METADATA = {"note": "n" * 1_000}
@@ -327,7 +334,7 @@ def check_release_refuses_to_start(cluster, release):
 @pytest.mark.system(long=True)
 @pytest.mark.parametrize(
     ("commit", "checked_nodes"),
-    [(RELEASES[-1], (1,)), *(extended(commit, (0, 1, 2)) for commit in RELEASES)],
+    [(LAST_OTHER_VERSION, (1,)), *(extended(commit, (0, 1, 2)) for commit in RELEASES)],
 )
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_nodes, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
@@ -336,7 +343,7 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_node
     rollback. From later releases, they work in the mixed cluster, and a node can return to the release.
 
     `cluster check` of both versions runs after the upgrade of each of the `checked_nodes`. It is slow, so CI runs it in one
-    mixed state of the latest release. `test_feature_gate.py` covers the feature gate in CI.
+    mixed state of the previous version. `test_feature_gate.py` covers the feature gate in CI.
     """
     require("etcd")
     require("release")

@@ -15,8 +15,7 @@ import pytest
 from objstore.rpc.method import BulkMethod, Method, SizedMethod
 from objstore.rpc.router import Router
 from tests.compatibility import discovery
-from tests.compatibility.pinned import PINNED
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample
 from tests.kit.fakes.router_client import RouterClient
 
 KINDS = {"framed": Method, "bulk": BulkMethod, "either": SizedMethod}
@@ -269,7 +268,7 @@ ADDED = {
 """Methods that fadf873 lacks: kind, requests, responses."""
 ROWS = ADDED | {
     f"{name} {commit}": (KINDS[transport], *([*map(base64.b64decode, side)] for side in sides))
-    for commit in PINNED
+    for commit in RELEASES
     for transport, rows in load_sample("rpc_methods.json", commit).items()
     for name, sides in rows.items()
 }

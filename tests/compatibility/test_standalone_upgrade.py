@@ -39,7 +39,7 @@ def take_over(store, expected):
 
 
 @pytest.mark.parametrize("drives", [1, 4])
-@pytest.mark.parametrize("commit", RELEASES[-1:])
+@pytest.mark.parametrize("commit", RELEASES[-2:])
 def test_store_and_backup_of_the_last_release_are_complete_and_writable(commit, drives, tmp_path):
     require("release")
     release = extract_release(tmp_path / "release", commit)

@@ -12,8 +12,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.pinned import PINNED, section_of_all
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample, section_of_all
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.waiting import wait_until
 from tests.needs import require
@@ -25,7 +24,7 @@ RETIRED_LOG_EVENTS = {"job_handed_out"}
 CHANGED_DEFAULTS = {"fadf873": ["/workers/default was 1 and is now 0"]}
 
 
-@pytest.fixture(params=PINNED)
+@pytest.fixture(params=RELEASES)
 def commit(request):
     return request.param
 
