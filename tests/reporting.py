@@ -65,6 +65,9 @@ class CpuMeter:
         self._is_file_done = False
 
     def pytest_collection_finish(self):
+        if worker := os.environ.get("PYTEST_XDIST_WORKER"):
+            # Fork servers are named after this ID. The servers of a shared one would all count for the worker that started it.
+            os.environ["PYTEST_XDIST_TESTRUNUID"] += worker
         self._before_s = process_tree_cpu_s()
 
     @pytest.hookimpl(tryfirst=True)

@@ -6,12 +6,17 @@ The process has only a loopback interface. Other tests cannot see or retain its 
 from __future__ import annotations
 
 import json
+import os
 import pkgutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+
+from objstore.testing import forks
+from tests.kit.waiting import wait_until
 
 __all__ = ["run_isolated"]
 
@@ -33,6 +38,10 @@ def _main(name: str, folder: str, arguments: str) -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "none", folder], check=True)
     pkgutil.resolve_name(name)(Path(folder), *json.loads(arguments))
+    # The CPU time of the nodes counts for the test only if this process reaps their fork server.
+    forks._disconnect()
+    with suppress(ChildProcessError, TimeoutError):
+        wait_until(lambda: os.waitpid(-1, os.WNOHANG)[0], timeout_s=2)
 
 
 if __name__ == "__main__":
