@@ -96,10 +96,10 @@ def is_long(item):
 
 
 def long_tests_first(items, workers):
-    """Order the tests so that half of the workers start with those marked `system(long=True)`.
+    """Order the tests so that half of the workers start with the long ones, while the others run cheap ones.
 
-    Most long tests keep a cluster under load until a timer expires. Too many at once slow each other down, and then each
-    needs more CPU time. `--dist worksteal` gives each worker one contiguous slice, and idle workers steal from its end.
+    Thus a worker seldom waits for a cluster slot (`tests/kit/machines/cluster_slots.py`). `--dist worksteal` gives each
+    worker one contiguous slice, and idle workers steal from its end.
     """
     long, rest = [], []
     for item in items:

@@ -82,8 +82,8 @@ class Commands:
 
 
 def all_parts(suites: Path) -> list[Tier | Commands]:
-    def tier(name: str, markers: str, workers: int, **variables: str) -> Tier:
-        options = [f"-n{workers}", "--dist=worksteal", "--ignore=tests/tidy"]
+    def tier(name: str, markers: str, **variables: str) -> Tier:
+        options = ["-nauto", "--dist=worksteal", "--ignore=tests/tidy"]
         options.append(f"--file-times=results/times/test-all-{name}.tsv")
         return Tier(name, markers, options, variables)
 
@@ -96,9 +96,9 @@ def all_parts(suites: Path) -> list[Tier | Commands]:
         Commands(
             "static", {name: ["make", name] for name in ("gates", "docs-site")}, is_suite=False
         ),
-        tier("fast", "not system", 3, TMPDIR=temporary_directory()),
-        tier("system", SYSTEM_TIER, 4),
-        tier("extended", "extended", 4),
+        tier("fast", "not system", TMPDIR=temporary_directory()),
+        tier("system", SYSTEM_TIER),
+        tier("extended", "extended"),
         Commands(
             "s3-tests", {one: runner("run_s3_tests", clone, "--slice", one) for one in slices}
         ),

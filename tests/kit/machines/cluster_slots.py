@@ -63,7 +63,7 @@ class Slots:
 
 _CLUSTERS: Final = Slots(
     Path(f"/tmp/objstore-test-clusters-{os.getuid()}"),  # not TMPDIR, which differs between tiers
-    int(os.environ.get("OBJSTORE_CLUSTERS") or CORES),
+    int(os.environ.get("TEST_CLUSTERS") or CORES),
 )
 
 
