@@ -17,11 +17,13 @@ from pathlib import Path
 
 import boto3
 import pytest
+import structlog
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.etcd_members import EtcdMembers
@@ -43,9 +45,15 @@ os.environ["AWS_EC2_METADATA_DISABLED"] = (
 os.environ.setdefault("GOGC", "400")
 # A test process holds millions of objects. With the default thresholds it spends much of its time in full collections.
 gc.set_threshold(50_000)
-# How long an example takes says nothing on a busy machine.
+# By default, structlog highlights the source and prints the variables of each frame, which takes seconds for one traceback.
+structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
+# How long an example takes says nothing on a busy machine. Only long runs draw new examples.
 settings.register_profile(
-    "unhurried", settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "unhurried",
+    settings(),
+    derandomize=not os.environ.get("LONG_TESTS"),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("unhurried")
 
@@ -72,6 +80,7 @@ DISK_TESTS = (
 )
 MEMORY_TESTS = (
     # System tests that would spend much of their time waiting for syncs, which are not their subject.
+    "tests/compatibility/test_drive_conversion.py",
     "tests/compatibility/test_feature_gate.py",
     "tests/compatibility/test_rolling_upgrade.py",
     "tests/compatibility/test_snapshot_stores.py",
@@ -82,6 +91,7 @@ MEMORY_TESTS = (
     "tests/e2e/test_backup_contention.py",
     "tests/e2e/test_backup_damage.py",
     "tests/e2e/test_backup_reading.py",
+    "tests/e2e/test_backup_size.py",
     "tests/e2e/test_backup_unapplied.py",
     "tests/e2e/test_catalogue_damage.py",
     "tests/e2e/test_cluster_damage.py",
@@ -217,6 +227,13 @@ def small_layout():
     with pytest.MonkeyPatch.context() as patch:
         tune(few_partitions(CLUSTER_SPREAD) | FEW_FOLDERS, patch.setattr)
         yield
+
+
+@pytest.fixture
+def tiny_layout(monkeypatch):
+    """Like `small_layout` for one test, with the 8 partitions of `TinyServer`."""
+    import_product()
+    tune(TINY, monkeypatch.setattr)
 
 
 # --- servers for the whole session ---

@@ -13,7 +13,7 @@ from tests.clients.test_minio_tools import Mc
 from tests.kit.clients.bucket_replication import admin, history, new_bucket, replicate, set_target
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import QUICK
+from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
@@ -129,7 +129,7 @@ def test_minio_as_the_destination(near, tmp_path):
 @pytest.mark.extended
 def test_a_cluster_as_the_source(far, tmp_path, etcd_program):
     needs.require("mc")
-    with MixedCluster(tmp_path / "cluster", tuned=QUICK) as cluster:
+    with MixedCluster(tmp_path / "cluster", tuned=SMALL) as cluster:
         cluster.start_all()
         mc, second = (Mc(tmp_path, cluster.url(node), *ROOT_KEYS) for node in (0, 1))
         bucket = check_one_way(mc, mc_of(far, tmp_path), cluster.client(0), far.client())

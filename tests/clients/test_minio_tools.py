@@ -15,7 +15,7 @@ from minio.error import MinioAdminException, S3Error
 from objstore.testing import S3Server
 from tests import needs
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import QUICK
+from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import wait_until
 
 SECRET = "eight888"
@@ -160,7 +160,7 @@ def test_mc_with_workers(tmp_path):
 @pytest.mark.system
 def test_mc_in_a_cluster(tmp_path, etcd_program):
     needs.require("mc")
-    with MixedCluster(tmp_path / "cluster", tuned=QUICK) as cluster:
+    with MixedCluster(tmp_path / "cluster", tuned=SMALL) as cluster:
         cluster.start_all()
         first, second = (Mc(tmp_path, cluster.url(node), *ROOT_KEYS) for node in (0, 1))
         first("mb s/box")

@@ -44,11 +44,8 @@ from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record, md5_of
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.catalogues.replica_group import open_group
-from tests.kit.catalogues.tiny_stores import tiny_layout
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.fakes.router_client import router_with
-
-__all__ = ["tiny_layout"]
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
 

@@ -15,6 +15,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.bucket_replication import (
     admin,
     history,
@@ -51,7 +52,7 @@ def write(s3, bucket, seed, done, is_over):
 def test_a_cluster_replicates_while_its_leaders_are_killed(tmp_path):
     """Every node leads some partitions of the bucket. Each is killed in turn, and the last one stays down."""
     require("etcd")
-    with MixedCluster(tmp_path) as store, S3Server(syncs=False) as site:
+    with MixedCluster(tmp_path, tuned=TINY) as store, S3Server(syncs=False) as site:
         store.start_all(options=OPTIONS)
         one, two = store.client(0, attempts=10), site.client()
         bucket = new_bucket(one, two)

@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.light_writer import LightWriter
 from tests.kit.clients.notifications import subscribe
 from tests.kit.machines.brokers import Nats
@@ -92,7 +93,10 @@ def test_no_event_is_lost(nodes, drives, tmp_path):
     require("nats")
     if nodes > 1:
         require("etcd")
-    with MixedCluster(tmp_path, nodes=nodes, drives=drives) as store, Nats(tmp_path) as broker:
+    with (
+        MixedCluster(tmp_path, nodes=nodes, drives=drives, tuned=TINY) as store,
+        Nats(tmp_path) as broker,
+    ):
         store.start_all(options=("--workers", "1"))
         broker.wait_ready()
         asyncio.run(broker.prepare())

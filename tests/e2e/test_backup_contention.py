@@ -20,9 +20,9 @@ from botocore.exceptions import ClientError
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 LAYOUTS = [(1, 1), (3, 2), (1, 2), (3, 1), (5, 1)]
 """Numbers of directories and of workers."""
@@ -115,7 +115,7 @@ def faults_after_restore(folder, places, acknowledged):
     """Restore a backup, read every version through a server, and return what is wrong."""
     restore_backup(folder, places, as_new=True)
     faults, counted = [], {}
-    with S3Server(places, syncs=False) as server:
+    with TinyServer(places) as server:
         client = server.client(config=ONE_TRY)
         for bucket in BUCKETS:
             for version in client.list_object_versions(Bucket=bucket).get("Versions", []):
@@ -143,7 +143,7 @@ def test_every_live_backup_restores_whole(tmp_path, count, workers):
     rounds = len(range(LAYOUTS.index((count, workers)), BACKUPS, len(LAYOUTS)))
     directories = [tmp_path / f"drive-{number}" for number in range(count)]
     failed = {}
-    with S3Server(directories, buckets=BUCKETS, arguments=["--workers", str(workers)]) as server:
+    with TinyServer(directories, buckets=BUCKETS, arguments=["--workers", str(workers)]) as server:
         writers = [Writer(server.client(config=ONE_TRY), number) for number in range(WRITERS)]
         server.client().put_bucket_versioning(
             Bucket="versioned", VersioningConfiguration={"Status": "Enabled"}

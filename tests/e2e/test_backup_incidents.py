@@ -20,9 +20,9 @@ from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import SYSTEM
 from objstore.storage.trash import Trash
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 BODY = os.urandom(200_000)
 
@@ -30,7 +30,7 @@ BODY = os.urandom(200_000)
 @pytest.fixture
 def server(tmp_path):
     """A running server on one directory with one object."""
-    with S3Server([tmp_path / "store"], buckets=["data"], syncs=False) as running:
+    with TinyServer([tmp_path / "store"], buckets=["data"]) as running:
         running.client().put_object(Bucket="data", Key="key", Body=BODY)
         yield running
 
@@ -50,7 +50,7 @@ def before_first_call(monkeypatch, module, name, action):
 def keys_after_restore(folder, directory):
     """Restore a backup; return the keys of each bucket."""
     restore_backup(folder, [directory], as_new=True)
-    with S3Server([directory], syncs=False) as restored:
+    with TinyServer([directory]) as restored:
         client = restored.client()
         names = [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]
         pages = {name: client.list_objects_v2(Bucket=name) for name in names}
@@ -167,7 +167,7 @@ def test_other_content_of_the_folder_is_left_alone(server, tmp_path):
 def test_a_directory_that_was_not_named_is_reported(tmp_path):
     """A cron job is easily forgotten when a store gets another directory."""
     directories = [tmp_path / name for name in "ab"]
-    with S3Server(directories, syncs=False):
+    with TinyServer(directories):
         (warning,) = create_backup(directories[:1], tmp_path / "backups").warnings
     assert warning.startswith(f"{directories[1]} belongs to the store")
 

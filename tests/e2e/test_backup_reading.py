@@ -13,10 +13,10 @@ from objstore.integrity.backup import shards
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 BODY = b"large" * 30_000
 
@@ -28,7 +28,7 @@ def replace(path, content):
 
 def test_all_drives_are_read_at_once(tmp_path, monkeypatch):
     directories = [tmp_path / name for name in "abc"]
-    with S3Server(directories, buckets=["data"], syncs=False) as server:
+    with TinyServer(directories, buckets=["data"]) as server:
         server.client().put_object(Bucket="data", Key="key", Body=BODY)
     together, verify = threading.Barrier(len(directories), timeout=60), shards.verify_file
 
@@ -47,7 +47,7 @@ def backed_up_store(tmp_path, monkeypatch, names, is_cluster):
     monkeypatch.setattr("objstore.observability.logs.configure_logs", lambda _settings: None)
     directories, to = [tmp_path / name for name in names], tmp_path / "backups"
     with ExitStack() as stack:
-        client = stack.enter_context(S3Server(directories, buckets=["data"], syncs=False)).client()
+        client = stack.enter_context(TinyServer(directories, buckets=["data"])).client()
         source = list(map(str, directories))
         if is_cluster:
             front = stack.enter_context(ClusterFront(directories, tmp_path / "key"))

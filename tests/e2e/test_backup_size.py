@@ -15,11 +15,11 @@ from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
 from tests.kit.waiting import wait_until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 
 def catalog_bytes(to):
@@ -45,7 +45,7 @@ def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, co
     rng = random.Random(count)
     bodies = {f"{number:03}": rng.randbytes(rng.choice([64, 16_000])) for number in range(400)}
     with ExitStack() as stack:
-        client = stack.enter_context(S3Server(directories, buckets=["data"], syncs=False)).client()
+        client = stack.enter_context(TinyServer(directories, buckets=["data"])).client()
         front = is_cluster and stack.enter_context(ClusterFront(directories, tmp_path / "key"))
 
         def put(key):
@@ -75,7 +75,7 @@ def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, co
     places = [tmp_path / f"restored-{number}" for number in range(1 if is_cluster else count)]
     restored = restore_backup(folder, places)
     assert (restored.warnings, restored.replica_warnings) == ([], [])
-    with S3Server(places, syncs=False) as server:
+    with TinyServer(places) as server:
         client = server.client()
         keys = [one["Key"] for one in client.list_objects_v2(Bucket="data")["Contents"]]
         found = {key: client.get_object(Bucket="data", Key=key)["Body"].read() for key in keys}
@@ -84,7 +84,7 @@ def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, co
 
 def test_the_temporary_copy_of_a_catalog_has_no_blocks_for_deallocated_pages(tmp_path):
     store, copy = tmp_path / "store", tmp_path / "copy"
-    with S3Server([store], syncs=False):
+    with TinyServer([store]):
         copy.mkdir()
     with closing(apsw.Connection(str(store / "catalog.sqlite"))) as connection:
         connection.pragma(

@@ -14,10 +14,10 @@ from objstore.integrity.backup.manifest import MANIFEST_NAME
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.copy_check import repair_copy
 from objstore.integrity.store_check import check_store
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.catalogues.unapplied_writes import left_unapplied
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 OLD, NEW = os.urandom(200_000), os.urandom(200_000)
 
@@ -30,7 +30,7 @@ def shards_in(*directories):
 def server(tmp_path):
     """A running server on three directories with an object, and with a versioned bucket."""
     directories = [tmp_path / name for name in "abc"]
-    with S3Server(directories, buckets=["plain", "versioned"], syncs=False) as running:
+    with TinyServer(directories, buckets=["plain", "versioned"]) as running:
         client = running.client()
         client.put_object(Bucket="plain", Key="overwritten", Body=OLD)
         client.put_bucket_versioning(
@@ -65,7 +65,7 @@ def test_a_backup_holds_the_data_of_unapplied_writes(server, tmp_path):
     assert made.manifest.unreadable == ()
     places = [tmp_path / name for name in "xyz"]
     restore_backup(made.folder, places)
-    with S3Server(places, syncs=False) as restored:
+    with TinyServer(places) as restored:
         client = restored.client()
         for key in ("overwritten", "completed"):
             assert client.get_object(Bucket="plain", Key=key)["Body"].read() == NEW
@@ -99,7 +99,7 @@ def test_restore_names_the_objects_that_an_earlier_version_left_out(server, tmp_
     assert (done.return_value, heading) == (1, "objects whose data is missing from the backup: 4")
     assert {line.strip() for line in listed} == names
     assert "scrub list" in next_step
-    with S3Server(places, syncs=False) as restored:
+    with TinyServer(places) as restored:
         client = restored.client()
         client.put_object(Bucket="plain", Key="overwritten", Body=OLD)
         client.list_objects_v2(Bucket="versioned")

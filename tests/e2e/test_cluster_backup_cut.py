@@ -14,13 +14,13 @@ from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.nodes.export import CUT, HOLD
 from objstore.model.errors import Unavailable
-from objstore.testing import S3Server
+from tests.kit.catalogues.tiny_stores import TINY, TinyServer
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 BUCKETS = ("plain", "versioned")
 
@@ -58,7 +58,10 @@ def test_a_backup_under_load_has_every_write_up_to_one_moment_and_no_later_one(m
         return results
 
     with quick_directory() as folder:
-        with MixedCluster(folder / "cluster") as cluster, ThreadPoolExecutor() as threads:
+        with (
+            MixedCluster(folder / "cluster", tuned=TINY) as cluster,
+            ThreadPoolExecutor() as threads,
+        ):
             cluster.start_all()
             client, given = cluster.client(0, attempts=5), cluster.peer_settings(0)
             for bucket in BUCKETS:
@@ -83,7 +86,7 @@ def test_a_backup_under_load_has_every_write_up_to_one_moment_and_no_later_one(m
             writer.result()
         assert (made.manifest.is_complete, made.manifest.is_one_moment) == (True, True)
         restore_backup(made.folder, [folder / "restored"])
-        with S3Server([folder / "restored"], syncs=False) as server:
+        with TinyServer([folder / "restored"]) as server:
             client = server.client()
             keys = [int(one["Key"]) for one in client.list_objects_v2(Bucket="plain")["Contents"]]
             versions = client.list_object_versions(Bucket="versioned")["Versions"]

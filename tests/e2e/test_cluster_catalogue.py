@@ -53,7 +53,7 @@ from tests.kit.log_simulation.linearizability import Operation, is_linearizable
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.files import wipe
 from tests.kit.machines.tuning import with_timeouts
-from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
+from tests.kit.machines.warm_server import PARTITIONS, SMALL, WarmServer
 from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
 from tests.kit.waiting import wait_until
@@ -63,7 +63,7 @@ pytestmark = pytest.mark.system
 ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "1"))
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0
-TUNED = QUICK | {
+TUNED = SMALL | {
     **with_timeouts(retry_s=DEADLINE_S),
     "objstore.service.quota_writes.WRITES.timeout_s": DEADLINE_S,
     "objstore.jobs.gc._IDLE_S": 0.5,

@@ -81,7 +81,7 @@ def cluster(etcd_program, tmp_path, layout):
     nodes, drives_count = map(int, layout.split("x"))
     require("machines")
     require("drives")
-    partitions = PARTITIONS_COUNT if drives_count == 1 or LAYOUT else scaled(32, PARTITIONS_COUNT)
+    partitions = PARTITIONS_COUNT if SECONDS or LAYOUT else scaled(32, PARTITIONS_COUNT)
     tuned = {} if partitions == PARTITIONS_COUNT else few_partitions(partitions) | FEW_FOLDERS
     (tmp_path / "sitecustomize.py").write_text(f"{CHANGED}\ntune({tuned!r})\n")
     with (

@@ -36,7 +36,7 @@ from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.cut_link import Cut, open_link
 from tests.kit.machines.etcd_process import EtcdProcess
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.warm_server import SMALL, WarmServer
 
 pytestmark = pytest.mark.system
 
@@ -47,7 +47,7 @@ NO_SILENCE_LIMIT = DetectorSettings(suspect_ms=200_000, down_ms=400_000)
 SECRET = new_secret(bytes(range(32)))
 HOSTS = ("127.0.0.2", "127.0.0.3")
 DEADLINE_S = 120.0
-TUNED = QUICK | {
+TUNED = SMALL | {
     "objstore.cluster.ring_builder.METADATA_WIDTH": len(HOSTS),
 }
 """The test has no part of the catalogue, which would wait for it."""

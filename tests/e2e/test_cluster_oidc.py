@@ -9,7 +9,7 @@ from minio.credentials import WebIdentityProvider
 from tests.e2e.test_ldap import allows
 from tests.kit.clients.issuer import running_issuer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import QUICK
+from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 
@@ -21,7 +21,7 @@ def test_a_session_from_one_node_has_its_policies_on_all():
     with (
         running_issuer() as issuer,
         quick_directory() as folder,
-        MixedCluster(folder, tuned=QUICK) as cluster,
+        MixedCluster(folder, tuned=SMALL) as cluster,
     ):
         url = f"{issuer.url}/.well-known/openid-configuration"
         (folder / "oidc.toml").write_text(

@@ -9,6 +9,7 @@ import subprocess
 
 import pytest
 
+from tests.kit.catalogues.tiny_stores import PARTITIONS, TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.system(long=True)
 
 @pytest.fixture
 def cluster(etcd_program):
-    with quick_directory() as folder, MixedCluster(folder) as nodes:
+    with quick_directory() as folder, MixedCluster(folder, tuned=TINY) as nodes:
         nodes.start_all()
         yield nodes
 
@@ -28,7 +29,7 @@ def status(cluster):
 
 
 def wait_until_redundant(cluster):
-    wait_until(lambda: "Any one machine can be lost." in status(cluster), "full redundancy")
+    wait_until(lambda: "Any one machine can be lost." in status(cluster), every_s=1)
 
 
 def assert_expelled(cluster, *nodes):
@@ -71,7 +72,7 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     assert "MAY BE MISSING: writes and deletes" in runs[-1].stdout
     done = cluster.cluster_command(0, "recover", "--json", *without)
     assert done.returncode == 1, done
-    assert json.loads(done.stdout)["forced_partitions"] == 256
+    assert json.loads(done.stdout)["forced_partitions"] == PARTITIONS
     assert_readable(0)
     bodies["later"] = os.urandom(700_000)
     client.put_object(Bucket="photos", Key="later", Body=bodies["later"])

@@ -16,7 +16,7 @@ from botocore.exceptions import ClientError
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
 from tests.kit.machines.ports import reserved_ports
-from tests.kit.machines.warm_server import QUICK
+from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require
@@ -56,7 +56,7 @@ def test_a_deleted_key_stays_deleted():
         folder = stack.enter_context(quick_directory())
         etcd = stack.enter_context(EtcdProcess(find_etcd(), folder / "etcd"))
         closed_port = stack.enter_context(reserved_ports(1))
-        cluster = stack.enter_context(MixedCluster(folder, tuned=QUICK))
+        cluster = stack.enter_context(MixedCluster(folder, tuned=SMALL))
         direct = ["--control", f"etcd://127.0.0.1:{etcd.port}"]
         options = [direct, direct, ["--control", f"etcd://127.0.0.1:{closed_port}", "--workers=2"]]
 

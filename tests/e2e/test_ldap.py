@@ -25,7 +25,7 @@ from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 from tests.kit.machines.samba import PASSWORD, DomainController
 from tests.kit.machines.slapd import Slapd, group_dn, password_of, user_dn
-from tests.kit.machines.warm_server import QUICK
+from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import program, require
@@ -356,7 +356,7 @@ def test_a_cluster_signs_in_anywhere_and_removes_everywhere(slapd):
         (folder / "ldap.toml").write_text(
             "".join(f'{name} = "{value}"\n' for name, value in settings.items())
         )
-        cluster = stack.enter_context(MixedCluster(folder, tuned=QUICK))
+        cluster = stack.enter_context(MixedCluster(folder, tuned=SMALL))
         cluster.start_all(options=["--config", str(folder / "ldap.toml")])
         root = cluster.client(0, keys=ROOT_KEYS, attempts=10)
         root.create_bucket(Bucket="data")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager, suppress
@@ -12,6 +13,9 @@ from pathlib import Path
 import pytest
 
 from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.catalogues.tiny_stores import TINY
+from tests.kit.machines.etcd_process import ONE_THREAD
+from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until
 
@@ -30,6 +34,7 @@ def cluster(root: Path, hosts, port, password, etcd_program):
         "MINIO_SECRET_KEY": password,
         "MINIO_BROWSER": "off",
         "MINIO_DEFAULT_BUCKETS": "box",
+        **ONE_THREAD,
     }
     logs, nodes = [root / f"{host}-{password}.log" for host in hosts], []
 
@@ -40,22 +45,17 @@ def cluster(root: Path, hosts, port, password, etcd_program):
     with ExitStack() as stack:
         try:
             for host, log in zip(hosts, logs, strict=True):
-                command = ["-m", "objstore.server.main", "server", "--address", f"{host}:{port}"]
-                output = stack.enter_context(log.open("w"))
-                nodes.append(
-                    subprocess.Popen(
-                        [sys.executable, *command, *urls], env=environ, stdout=output, stderr=output
-                    )
-                )
+                words = ["server", "--address", f"{host}:{port}", *urls]
+                nodes.append(fork_program(words, environ, log, tuned=TINY))
             wait_until(are_ready, "the banners", timeout_s=240)
             yield [stack.enter_context(RawClient(host, port, "minio", password)) for host in hosts]
         finally:
             for node in nodes:
-                node.terminate()
+                node.send_signal(signal.SIGTERM)
             for node, log in zip(nodes, logs, strict=False):
                 with suppress(subprocess.TimeoutExpired):
                     node.wait(60)
-                node.kill()
+                node.send_signal(signal.SIGKILL)
                 node.wait()
                 sys.stdout.write(log.read_text())  # pytest shows it if the test fails
 

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.machines.files import wipe
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
@@ -19,7 +20,7 @@ KEPT = 12
 
 @pytest.mark.parametrize(("nodes", "drives"), [extended(1, 3), (3, 1)])
 def test_a_rebuild_reports_the_object_that_it_cannot_restore(etcd_program, tmp_path, nodes, drives):
-    with MixedCluster(tmp_path, nodes=nodes, drives=drives) as cluster:
+    with MixedCluster(tmp_path, nodes=nodes, drives=drives, tuned=TINY) as cluster:
         cluster.start_all()
         last, s3 = nodes - 1, cluster.client(0, attempts=3)
         replaced = cluster.directories(last)[-1]

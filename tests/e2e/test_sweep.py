@@ -11,12 +11,12 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.waiting import wait_until
 from tests.tiers import extended
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
 
 MIB = 1024 * 1024
 DEADLINE_S = 600.0
@@ -86,7 +86,7 @@ def test_disk_gets_back_what_killed_uploads_left(tmp_path, pattern, count):
     directories = [tmp_path / f"d{index}" for index in range(count)]
     bodies = {f"kept{number}": pattern(9 * MIB + number, seed=number) for number in range(2)}
     over = threading.Event()
-    with S3Server(directories, buckets=["box"]) as server:
+    with TinyServer(directories, buckets=["box"]) as server:
         client = client_of(server)
         for key, body in bodies.items():
             client.put_object(Bucket="box", Key=key, Body=body)
@@ -107,7 +107,7 @@ def test_disk_gets_back_what_killed_uploads_left(tmp_path, pattern, count):
         for sender in senders:
             sender.join()
     assert bytes_on(directories) > accounted + 40 * MIB
-    with S3Server(directories, buckets=["box"], arguments=BUSY_SWEEPS) as server:
+    with TinyServer(directories, buckets=["box"], arguments=BUSY_SWEEPS) as server:
         wait_until(lambda: bytes_on(directories) == accounted)
         client = client_of(server)
         for key, body in bodies.items():
@@ -127,7 +127,7 @@ def test_disk_gets_back_what_killed_uploads_left(tmp_path, pattern, count):
 
 def test_upload_that_is_slower_than_the_sweep_allows_is_refused(tmp_path):
     """It is told so, nothing of it is stored, and a new attempt succeeds."""
-    with S3Server([tmp_path / "d"], buckets=["box"], arguments=BUSY_SWEEPS) as server:
+    with TinyServer([tmp_path / "d"], buckets=["box"], arguments=BUSY_SWEEPS) as server:
 
         class Slow:
             left = 12 * MIB

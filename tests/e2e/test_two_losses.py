@@ -11,12 +11,15 @@ import pytest
 from botocore.config import Config
 
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
 TUNED = {
+    **few_partitions(32),
+    **FEW_FOLDERS,
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
     "objstore.membership.etcd_members._LOOK_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,

@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 
 import anyio
 import pytest
-import structlog
 
 from objstore.config.settings import (
     AccessSettings,
@@ -27,9 +26,6 @@ from objstore.testing.raw_client import RawCall, RawClient
 
 START_MS = 1_750_000_000_000
 HOST = "store.example"
-
-# By default, structlog highlights the source and prints the variables of each frame, which takes seconds for one traceback.
-structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
 
 
 class Clock:

@@ -5,10 +5,6 @@ from __future__ import annotations
 import pytest
 import structlog
 
-from tests.kit.catalogues.tiny_stores import tiny_layout
-
-__all__ = ["tiny_layout"]
-
 
 @pytest.fixture(autouse=True)
 def reset_logging():

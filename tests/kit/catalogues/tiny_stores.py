@@ -9,30 +9,18 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Any
 
-import pytest
-
 from objstore.metadata.partitioning import partitions_of
 from tests.kit.catalogues.commands import bucket_record
-from tests.kit.machines.fork_server import import_product
-from tests.kit.machines.tuning import BUSY_MACHINE, tune
+from tests.kit.machines.tuning import BUSY_MACHINE
 from tests.kit.machines.warm_server import FEW_FOLDERS, PARTITIONS, WarmServer, few_partitions
 
-__all__ = ["BUCKET", "PARTITIONS", "TINY", "TinyServer", "tiny_layout"]
+__all__ = ["BUCKET", "PARTITIONS", "TINY", "TinyServer"]
 
-TINY = (
-    few_partitions(PARTITIONS) | FEW_FOLDERS | {"objstore.replication.layouts.DATA_PARTITIONS": 64}
-)
+TINY = few_partitions(PARTITIONS) | FEW_FOLDERS
 BUCKET = next(
     one for one in map(bucket_record, count(1)) if partitions_of(one.bucket_id, 1)[0] < PARTITIONS
 )
 """A bucket whose partition has the same number in this layout and in the real one."""
-
-
-@pytest.fixture
-def tiny_layout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Use the layout in this process until the test ends or calls `monkeypatch.undo`."""
-    import_product()  # A module that was imported later would keep the overrides.
-    tune(TINY, monkeypatch.setattr)
 
 
 class TinyServer(WarmServer):

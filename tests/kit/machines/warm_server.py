@@ -49,6 +49,7 @@ def few_partitions(count: int) -> dict[str, Any]:
         "objstore.integrity.backup.cluster.ALL_PARTITIONS": [*range(count)],
         "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
         "objstore.replication.data_rings.DATA_PARTITIONS": 64,
+        "objstore.replication.layouts.DATA_PARTITIONS": 64,
         "objstore.integrity.backup.cluster_control.DATA_PARTITIONS": 64,
     }
 
