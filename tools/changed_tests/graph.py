@@ -17,6 +17,12 @@ from pathlib import Path
 SERVER = "<server>"
 """Stands for the product in another process, which can run any of its code."""
 FIXTURE_PLUGIN = "objstore/testing/pytest_plugin.py"
+HARNESS = (
+    FIXTURE_PLUGIN,
+    *(f"tests/{name}.py" for name in ("conftest", "needs", "reporting", "tiers")),
+    "tests/kit/machines/tuning.py",
+)
+"""Every test runs their hooks, so a change selects all tests. What they import counts only through a requested fixture."""
 PRELOAD_LIST = "objstore/lazy_imports.py"
 """It names modules without using them."""
 _IMPORT = re.compile(r"\n *(?:from ([\w.]+) )?import (\([^)]*|.*)")
@@ -37,6 +43,7 @@ class Graph:
         self._modules: defaultdict[str, set[str]] = defaultdict(set)
         self._edges: dict[str, set[str]] = {}
         sources = [path for path in files if path.endswith(".py")]
+        self._directories = {path[: path.rfind("/") + 1] for path in sources}
         for path in sources:
             for name in module_names(path):
                 self._modules[name].add(path)
@@ -47,6 +54,7 @@ class Graph:
         for path in self._conftests:
             with suppress(SyntaxError):  # pytest reports it
                 self._split(path)
+        self._edges |= {node: set() for node in (*HARNESS, "tests/conftest.py::tmp_path")}
 
     def scope(self, test: str, executed: Iterable[str] = ()) -> set[str]:
         """Return the nodes that a test file and the files that it executed can reach."""
@@ -63,6 +71,7 @@ class Graph:
                 is_source = node.endswith(".py") and ":" not in node
                 self._edges[node] = self._scan(node, self._read(node)) if is_source else set()
             fixtures = {path + node for node in nodes if node[0] == ":" for path in conftests}
+            fixtures = {name for name in fixtures if name in self._edges}
             nodes = fixtures.union(*map(self._edges.__getitem__, nodes))
         return found
 
@@ -77,7 +86,8 @@ class Graph:
         found = self._resolve(parent) if parent else set()
         if parent.endswith(("conftest", "pytest_plugin")):
             found |= {f"{path}::{last}" for path in self._modules.get(parent, ())}
-        return found.union(self._modules.get(name, [f"missing:{name}"] if last.islower() else []))
+        may_be_ours = not parent or f"{parent.replace('.', '/')}/" in self._directories
+        return found.union(self._modules.get(name, [f"missing:{name}"] if may_be_ours else []))
 
     def _scan(self, path: str, text: str) -> set[str]:
         names = {

@@ -7,11 +7,11 @@ from pathlib import PurePosixPath
 from subprocess import CalledProcessError
 
 from tools.changed_tests.changes import changed_files, changed_functions
-from tools.changed_tests.graph import SERVER, Graph, module_names
+from tools.changed_tests.graph import HARNESS, SERVER, Graph, module_names
 from tools.changed_tests.records import PROCESS, Record
 
 TEST_FILE = re.compile(r"tests/(.*/)?test_[^/]*\.py$")
-AFFECTS_ALL = ("pyproject.toml", "requirements/dev.lock", "tests/tiers.py", "tools/changed_tests/")
+AFFECTS_ALL = ("pyproject.toml", "requirements/dev.lock", "tools/changed_tests/", *HARNESS)
 SERVER_CODE = ("objstore/", "tests/kit/machines/")
 
 

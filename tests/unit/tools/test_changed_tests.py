@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.tidy.conftest import project_files
 from tools.changed_tests.changes import snapshot
-from tools.changed_tests.graph import Graph
+from tools.changed_tests.graph import SERVER, Graph
 from tools.changed_tests.records import Record
 from tools.changed_tests.selection import reason
 
@@ -150,6 +151,15 @@ def test_selects_the_affected_files_with_and_without_records(project, path, old,
     edit(path, old, "1")
     assert selected() == expected
     assert selected("no-records") == (IMPORTERS if "sizes" in path else expected)
+
+
+def test_in_this_project_a_pure_test_does_not_depend_on_the_server():
+    """One wrong edge from the root conftest.py would select every test for every change."""
+    graph = Graph(ROOT, project_files())
+    pure = graph.scope("tests/unit/policy/test_patterns.py")
+    assert "objstore/policy/patterns.py" in pure
+    assert not pure & {SERVER, "objstore/server/node.py", "name:docs"}
+    assert SERVER in graph.scope("tests/e2e/test_boto3_objects.py")
 
 
 def test_renaming_a_module_selects_its_importers(project):
