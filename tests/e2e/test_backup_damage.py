@@ -24,11 +24,11 @@ from objstore.integrity.database_check import check_databases
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
-from tests.kit.catalogues.tiny_stores import TinyServer
+from objstore.testing import S3Server
 from tests.kit.machines import corruptions
 from tests.tiers import extended
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
+pytestmark = pytest.mark.system
 
 SMALL = b"small-object" + os.urandom(1_000)
 LARGE = os.urandom(200_000)
@@ -36,7 +36,7 @@ LARGE = os.urandom(200_000)
 
 def make_store(directories):
     """Write a stopped store with inline data of each kind, and with one object on drives."""
-    with TinyServer(directories, buckets=["data"]) as server:
+    with S3Server(directories, buckets=["data"], syncs=False) as server:
         client = server.client()
         client.put_object(Bucket="data", Key="small", Body=SMALL)
         client.put_object(Bucket="data", Key="empty", Body=b"")
@@ -213,7 +213,7 @@ def test_one_damaged_replica_is_a_warning(tmp_path, damage):
     assert folders(to)[0] == good
     places = [tmp_path / name for name in "xyz"]
     assert run(restore, folders(to)[1], *into(places))[0] == 0
-    with TinyServer(places) as server:
+    with S3Server(places, syncs=False) as server:
         for key, body in (("small", SMALL), ("large", LARGE)):
             assert server.client().get_object(Bucket="data", Key=key)["Body"].read() == body
 
@@ -281,7 +281,7 @@ def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
         assert (code, str(directories[1]) in errors) == (1, True), errors
         empty = [place.name for place in places if not any(place.iterdir())]
         assert empty == (["x"] if len(places) == 4 else [])
-        with TinyServer(places) as server:
+        with S3Server(places, syncs=False) as server:
             assert server.client().get_object(Bucket="data", Key="large")["Body"].read() == LARGE
 
 
