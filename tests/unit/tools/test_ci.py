@@ -16,8 +16,8 @@ case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 INSTALLATION = ("setup", "client-programs", "clients", "etcd")
 BEFORE_TESTS = (*INSTALLATION, "test-bytecode", "gates", "docs-site", "smoke")
 BESIDE_FAST_TESTS = ("fresh-machines", "test-images", "etcd-versions")
-BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, *BESIDE_FAST_TESTS, "test", "needs-check")
-STEPS = (*BEFORE_SYSTEM_TESTS, "test-fast", "test-system")
+BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, *BESIDE_FAST_TESTS, "test", "test-fast", "needs-check")
+STEPS = (*BEFORE_SYSTEM_TESTS, "test-system")
 
 
 def run_ci(directory, *arguments: str, failing: str = "nothing") -> tuple[int, str, list[str]]:
