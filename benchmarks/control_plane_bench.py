@@ -32,7 +32,7 @@ from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusRepl
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
-from objstore.membership.removal import node_address
+from objstore.membership.control.removal import node_address
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
 from tests.kit.waiting import wait_until

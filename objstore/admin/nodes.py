@@ -10,8 +10,8 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.rebalance_progress import MoveProgress
-from objstore.membership.changes import ChangeRequest, HoldingNode, Outlook, RingChanges
-from objstore.membership.redundancy import NextLoss
+from objstore.membership.health.redundancy import NextLoss
+from objstore.membership.nodes.changes import ChangeRequest, HoldingNode, Outlook, RingChanges
 
 __all__ = ["ChangeAsked", "Node", "Nodes", "NodesView", "put_together"]
 

@@ -9,7 +9,7 @@ import msgspec
 
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
-from objstore.membership.fault_tolerance import ToleranceHandler, TolerancePlan
+from objstore.membership.health.fault_tolerance import ToleranceHandler, TolerancePlan
 from objstore.model.fault_tolerance import FaultTolerance
 
 __all__ = ["ToleranceRequest", "tolerance_operations"]

@@ -190,7 +190,7 @@ def _flags(options: Mapping[str, Any]) -> dict[str, str]:
 def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[str, Any]]:
     """Return this node's directories, and the cluster settings if the URLs name several nodes."""
     from objstore.config.minio.cluster import find_local_node  # noqa: PLC0415 - for clusters only
-    from objstore.membership.local_drives import secret_file  # noqa: PLC0415
+    from objstore.membership.local.drives import secret_file  # noqa: PLC0415
 
     def on_wait(hosts: Sequence[str]) -> None:
         click.echo(f"Waiting for DNS to find this node among {', '.join(hosts)}", err=True)

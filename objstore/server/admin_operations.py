@@ -26,7 +26,7 @@ from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.compress import CompressionRuns
 from objstore.jobs.metrics_history import History
-from objstore.membership.health_report import HealthReport
+from objstore.membership.health.report import HealthReport
 from objstore.observability.rejections import Rejections
 from objstore.server.backends.interface import Backend
 from objstore.server.client_load import NodeLoad

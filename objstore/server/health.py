@@ -14,14 +14,14 @@ from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.healing import HealingJob
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
-from objstore.membership.diagnosis import NODE_CHECK_S, Problem, no_response
+from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
 
 if TYPE_CHECKING:
-    from objstore.membership.health_report import HealthReport
+    from objstore.membership.health.report import HealthReport
 
 __all__ = ["HealthMonitor"]
 
@@ -55,7 +55,7 @@ class HealthMonitor(Job):
         self._activity = activity
         self._health = "unknown"
         if backend.peers is not None:
-            from objstore.membership.health_report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
+            from objstore.membership.health.report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
 
             backend.peers.router.register(HEALTH, lambda _: self.report())
             backend.peers.router.register(HEALING, lambda _: self._healing())

@@ -189,7 +189,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
 
 
 async def _follow_auto_encryption(process: Process, gateway: Gateway) -> None:
-    from objstore.membership.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
+    from objstore.membership.joining.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
 
     watch = AutoEncryptionWatch(gateway.parts.control)
     await process.start(watch.follow, is_vital=True)

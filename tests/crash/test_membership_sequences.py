@@ -28,9 +28,9 @@ TUNED = {
     **FEW_FOLDERS,
     **BUSY_MACHINE,
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 2.0,
-    "objstore.membership.etcd_members._LOOK_S": 1.0,
+    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
-    "objstore.membership.join._LONE_START_S": 0.5,
+    "objstore.membership.joining.join._LONE_START_S": 0.5,
 }
 
 

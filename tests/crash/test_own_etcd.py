@@ -20,7 +20,7 @@ from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusRepl
 from objstore.cluster.etcd.program import EtcdProgram, find_program
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.etcd.stored_state import read_state
-from objstore.membership.removal import EtcdMembership
+from objstore.membership.control.removal import EtcdMembership
 from objstore.model.errors import InvalidArgument, StorageFull, Unavailable
 from tests.kit.machines.etcd_nodes import EtcdNodes
 from tests.kit.machines.etcd_versions import MINORS

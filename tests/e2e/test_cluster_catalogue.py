@@ -33,7 +33,7 @@ from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
-from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand
+from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand
 from objstore.metadata.nodes.replication_status import (
     REPLICATION_STATUS,
     can_spare,

@@ -10,8 +10,8 @@ from botocore.config import Config
 
 from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.peers import VIEWS
-from objstore.membership.changes import CHANGE, ChangeRequest
-from objstore.membership.redundancy import SAFETY
+from objstore.membership.health.redundancy import SAFETY
+from objstore.membership.nodes.changes import CHANGE, ChangeRequest
 from objstore.model.startup import StartupError
 from tests.e2e.test_cluster_catalogue import TUNED
 from tests.kit.machines.mixed_cluster import MixedCluster

@@ -21,7 +21,7 @@ TUNED = {
     **few_partitions(32),
     **FEW_FOLDERS,
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
-    "objstore.membership.etcd_members._LOOK_S": 1.0,
+    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
 }
 CONFIG = Config(read_timeout=300, retries={"mode": "standard", "total_max_attempts": 5})

@@ -24,8 +24,13 @@ from typing import Final
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
-from objstore.membership.loss_limits import serving_limit
-from objstore.membership.voter_survey import cut_off_nodes, led_in, partition_voters, voting_group
+from objstore.membership.health.loss_limits import serving_limit
+from objstore.membership.health.voter_survey import (
+    cut_off_nodes,
+    led_in,
+    partition_voters,
+    voting_group,
+)
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.nodes.availability import FAILOVER_S
 from objstore.metadata.nodes.replication_status import ReplicationStatus

@@ -23,7 +23,7 @@ from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.nodes import GATEWAY, NODES, STORAGE, record_node
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.consensus import ReplicaId
-from objstore.membership.catalog import publisher
+from objstore.membership.local.catalog import publisher
 from objstore.metadata.coordinator import driver
 from objstore.metadata.nodes.availability import AvailabilityMonitor
 from objstore.metadata.nodes.bootstrap import FOUNDED, FOUNDERS, members_of

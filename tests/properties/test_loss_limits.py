@@ -25,9 +25,9 @@ from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, read_rings
 from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.consensus import Membership
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.membership.fault_tolerance import Survey, ToleranceHandler
-from objstore.membership.loss_limits import Voters
-from objstore.membership.redundancy import RedundancyHandler
+from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.health.loss_limits import Voters
+from objstore.membership.health.redundancy import RedundancyHandler
 from objstore.metadata.replicas.plan import to_demote
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent

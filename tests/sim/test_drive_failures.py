@@ -13,8 +13,8 @@ from random import Random
 import pytest
 
 from objstore.cluster.drive_marks import CATALOG, MARKS
-from objstore.membership.loss_limits import serving_limit
-from objstore.membership.voter_survey import partition_voters
+from objstore.membership.health.loss_limits import serving_limit
+from objstore.membership.health.voter_survey import partition_voters
 from objstore.metadata.nodes import host
 from objstore.replication.quorums import Place
 from tests.kit.simulated_cluster import Cluster, finish, prepare

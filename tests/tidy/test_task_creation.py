@@ -9,8 +9,8 @@ ALLOWED = {
     "the supervisor": ["tasks"],
     "one call or request, whose caller receives the error": [
         "admin/api",
-        "membership/cluster_recovery",
-        "membership/serving_leases",
+        "membership/recovery/command",
+        "membership/control/serving_leases",
         "metadata/nodes/catalog",
         "outbound/credentials",
         "replication/background",

@@ -28,7 +28,7 @@ DURING_THE_START = (
     "objstore.config.control_address",
     "objstore.iam.ldap_users",
     "objstore.integrity.copy_check",
-    "objstore.membership.auto_encryption",
+    "objstore.membership.joining.auto_encryption",
     "objstore.metadata.workers.",
     "objstore.observability.audit_writer",
     "objstore.observability.otel",

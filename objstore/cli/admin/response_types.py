@@ -40,8 +40,8 @@ from objstore.cli.admin.client import AdminClient as Client
 from objstore.console.object_search import Found
 from objstore.iceberg.admin import WarehouseRemoved, Warehouses, WarehouseStatus
 from objstore.iceberg.rollback import TableRollback
-from objstore.membership.fault_tolerance import TolerancePlan
-from objstore.membership.health_report import HealthReport
+from objstore.membership.health.fault_tolerance import TolerancePlan
+from objstore.membership.health.report import HealthReport
 from objstore.model.fault_tolerance import FaultTolerance
 from objstore.observability.rejections import Rejections
 from objstore.service.pitr.records import Phase

@@ -62,8 +62,8 @@ async def _health(client: api.Client) -> api.HealthReport:
     except RequestError as error:
         if error.code != "NoSuchPath":
             raise
-    from objstore.membership.diagnosis import Problem  # noqa: PLC0415 - keeps --help fast
-    from objstore.membership.health_report import conclude  # noqa: PLC0415 - likewise
+    from objstore.membership.health.diagnosis import Problem  # noqa: PLC0415 - keeps --help fast
+    from objstore.membership.health.report import conclude  # noqa: PLC0415 - likewise
 
     tolerance = await api.optional(
         client, api.FaultTolerance, "tolerance", "The fault tolerance is unknown"

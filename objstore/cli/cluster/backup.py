@@ -18,8 +18,8 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.discovery import missing_mount
-from objstore.membership.control_backup import SavedControl, decode_saved, restored_content
-from objstore.membership.recovery import fetch_saved
+from objstore.membership.control.backup import SavedControl, decode_saved, restored_content
+from objstore.membership.control.rebuild import fetch_saved
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
 from objstore.storage.layout import IDENTITY_NAME

@@ -28,9 +28,9 @@ from objstore.drives.cluster_drives import ClusterDrives
 from objstore.integrity.backup.cluster import ALL_PARTITIONS, Reading
 from objstore.integrity.backup.cluster_control import ControlExport
 from objstore.integrity.backup.cluster_spool import Spool
-from objstore.membership.control_backup import SavedControl, decode_saved
-from objstore.membership.recovery import fetch_saved
-from objstore.membership.root_keys import unseal_root_keys
+from objstore.membership.control.backup import SavedControl, decode_saved
+from objstore.membership.control.rebuild import fetch_saved
+from objstore.membership.joining.root_keys import unseal_root_keys
 from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId

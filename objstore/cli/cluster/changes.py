@@ -12,7 +12,7 @@ from objstore.cli.cluster.connection import Given, call_node
 from objstore.cli.healing import duration_text, progress_text
 from objstore.cli.output import format_size
 from objstore.jobs.rebalance_progress import obstacle
-from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
+from objstore.membership.nodes.changes import CHANGE, ChangeRequest, Outlook
 from objstore.model.plural import counted
 
 __all__ = ["ask_for_change", "plan_lines"]

@@ -475,7 +475,7 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
 def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: bool) -> int:
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
     from objstore.cli.cluster.recover import result_lines, run_recovery, show_plan  # noqa: PLC0415
-    from objstore.membership.cluster_recovery import RecoverCommand  # noqa: PLC0415
+    from objstore.membership.recovery.command import RecoverCommand  # noqa: PLC0415
 
     command, show = RecoverCommand(without, dry_run), partial(click.echo, err=is_json)
     recovery = partial(run_recovery, command=command, show=show)
@@ -497,7 +497,7 @@ def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: 
 @_on_node(changes=True)
 def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: bool) -> int:
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
-    from objstore.membership.control_repair import RESOLVE  # noqa: PLC0415
+    from objstore.membership.control.repair import RESOLVE  # noqa: PLC0415
 
     if keep is not None:
         confirm(

@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.backup import time_of
-from objstore.membership.catalog_copies import ShardLoss
-from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
-from objstore.membership.recovery import RECOVER
+from objstore.membership.control.rebuild import RECOVER
+from objstore.membership.recovery.catalog_copies import ShardLoss
+from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
 from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
 from objstore.rpc.client import Client

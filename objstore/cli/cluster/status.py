@@ -23,11 +23,11 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.drives.space_meter import SPACE, Space
 from objstore.jobs.heal_progress import HEALING, HealingStatus
-from objstore.membership.diagnosis import PROBLEMS, Problem, attempt
-from objstore.membership.etcd_node import ETCD_VERSIONS
-from objstore.membership.fault_tolerance import FAULT_TOLERANCE
-from objstore.membership.health_report import HEALTH, HealthChecks, HealthReport
-from objstore.membership.redundancy import SAFETY, line_of
+from objstore.membership.control.etcd_node import ETCD_VERSIONS
+from objstore.membership.health.diagnosis import PROBLEMS, Problem, attempt
+from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE
+from objstore.membership.health.redundancy import SAFETY, line_of
+from objstore.membership.health.report import HEALTH, HealthChecks, HealthReport
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method

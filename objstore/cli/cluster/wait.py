@@ -18,10 +18,10 @@ from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.cluster.status import query_health
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.jobs.rebalance_progress import loss_advice
-from objstore.membership.changes import CHANGE, ChangeRequest
-from objstore.membership.diagnosis import DRIVE_HEALING, UNKNOWN
-from objstore.membership.health_report import HealthReport
-from objstore.membership.redundancy import Redundancy, line_of
+from objstore.membership.health.diagnosis import DRIVE_HEALING, UNKNOWN
+from objstore.membership.health.redundancy import Redundancy, line_of
+from objstore.membership.health.report import HealthReport
+from objstore.membership.nodes.changes import CHANGE, ChangeRequest
 from objstore.rpc.client import Client
 
 __all__ = ["DataLoss", "RepairsPossible", "wait_until_settled"]

@@ -154,7 +154,7 @@ class Peers:
                 for peer in tuple(self.others):
                     await peer.tried.wait()
         if any(peer.expels for peer in self.others):
-            return ()  # `membership.expulsion` records this and stops the node.
+            return ()  # `membership.recovery.expulsion` records this and stops the node.
         if copies := tuple(peer.refusal for peer in self.others if peer.is_copy and peer.refusal):
             return copies
         if any(peer.is_connected and not peer.objection for peer in self.others):

@@ -35,28 +35,28 @@ from objstore.drives.mark_out import DriveMarkOutJob
 from objstore.drives.monitor import DriveMonitor
 from objstore.drives.space_meter import PHYSICAL, SPACE, Space
 from objstore.integrity.cluster_check import ClusterCheck
-from objstore.membership.auto_encryption import record_auto_encryption
-from objstore.membership.catalog import open_catalog
-from objstore.membership.changes import RingChanges
-from objstore.membership.cluster_recovery import emptied_partitions
-from objstore.membership.control_directory import MIRROR_COPIES
-from objstore.membership.control_store import ClusterControl
-from objstore.membership.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
-from objstore.membership.etcd_members import EtcdMembersJob
-from objstore.membership.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
-from objstore.membership.health_report import HealthChecks
-from objstore.membership.local_drives import (
+from objstore.membership.control.directory import MIRROR_COPIES
+from objstore.membership.control.etcd_members import EtcdMembersJob
+from objstore.membership.control.restored_buckets import RestoredBuckets
+from objstore.membership.control.serving_leases import ServingLeases
+from objstore.membership.control.store import ClusterControl
+from objstore.membership.health.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
+from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
+from objstore.membership.health.redundancy import RedundancyHandler
+from objstore.membership.health.report import HealthChecks
+from objstore.membership.health.voter_survey import ClusterSurvey
+from objstore.membership.joining.auto_encryption import record_auto_encryption
+from objstore.membership.joining.root_keys import record_root_key, shared_root_keys
+from objstore.membership.joining.standalone_migration import forget_control
+from objstore.membership.local.catalog import open_catalog
+from objstore.membership.local.drives import (
     DriveOwner,
     open_local_drives,
     record_gateway,
 )
-from objstore.membership.mark_out import MarkOutJob
-from objstore.membership.redundancy import RedundancyHandler
-from objstore.membership.restored_buckets import RestoredBuckets
-from objstore.membership.root_keys import record_root_key, shared_root_keys
-from objstore.membership.serving_leases import ServingLeases
-from objstore.membership.standalone_migration import forget_control
-from objstore.membership.voter_survey import ClusterSurvey
+from objstore.membership.nodes.changes import RingChanges
+from objstore.membership.nodes.mark_out import MarkOutJob
+from objstore.membership.recovery.command import emptied_partitions
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics

@@ -16,29 +16,29 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.nodes import own_node
 from objstore.config.settings import Settings
 from objstore.drives.control_mirror import FOLDER
-from objstore.membership.bootstrap import (
+from objstore.membership.control.etcd_node import needed_program
+from objstore.membership.control.location import locate_control
+from objstore.membership.control.store import ClusterControl, open_cluster_control
+from objstore.membership.joining.bootstrap import (
     Bootstrapper,
     awaited,
     begin_cluster,
     require_first,
     require_no_other,
 )
-from objstore.membership.cluster_recovery import ClusterRecovery, ThisNode
-from objstore.membership.control_location import locate_control
-from objstore.membership.control_store import ClusterControl, open_cluster_control
-from objstore.membership.etcd_node import needed_program
-from objstore.membership.expulsion import enforce_expulsion
-from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
-from objstore.membership.join import find_cluster, listening, nodes_notice, report_wait
-from objstore.membership.local_drives import (
+from objstore.membership.joining.join import find_cluster, listening, nodes_notice, report_wait
+from objstore.membership.joining.standalone_migration import standalone_store
+from objstore.membership.joining.stored_roster import stored_roster
+from objstore.membership.local.drives import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
     owner_of,
 )
-from objstore.membership.member_watch import MemberWatch
-from objstore.membership.standalone_migration import standalone_store
-from objstore.membership.stored_roster import stored_roster
+from objstore.membership.nodes.gateways import deregister_gateway, keep_gateway_registered
+from objstore.membership.nodes.member_watch import MemberWatch
+from objstore.membership.recovery.command import ClusterRecovery, ThisNode
+from objstore.membership.recovery.expulsion import enforce_expulsion
 from objstore.model.names import NodeId
 from objstore.server.process.memory_plan import PEERS_SHARE
 from objstore.server.process.resource_limits import memory_limit

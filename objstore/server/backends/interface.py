@@ -18,7 +18,7 @@ from objstore.drives.space_meter import SpaceMeter
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
 from objstore.jobs.rebalance_progress import lack_of_space
-from objstore.membership.diagnosis import Diagnosis, Problem
+from objstore.membership.health.diagnosis import Diagnosis, Problem
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.health import Readiness
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
     from objstore.drives.mark_out import DriveMarkOutJob
-    from objstore.membership.fault_tolerance import ToleranceHandler
-    from objstore.membership.health_report import HealthChecks
-    from objstore.membership.serving_leases import ServingLeases
+    from objstore.membership.control.serving_leases import ServingLeases
+    from objstore.membership.health.fault_tolerance import ToleranceHandler
+    from objstore.membership.health.report import HealthChecks
     from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
@@ -75,7 +75,7 @@ class Backend(Stores, ABC):
     def tolerance_handler(self) -> ToleranceHandler: ...
 
     def health_checks(self, readiness: Readiness) -> HealthChecks:
-        from objstore.membership.health_report import HealthChecks  # noqa: PLC0415 - loaded after the start
+        from objstore.membership.health.report import HealthChecks  # noqa: PLC0415 - loaded after the start
 
         async def rebalance() -> list[Problem]:
             text = await lack_of_space(self.control, self.rings.version)

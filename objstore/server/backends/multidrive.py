@@ -44,7 +44,7 @@ from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.service.writes_in_flight import WritesInFlight
 
 if TYPE_CHECKING:
-    from objstore.membership.fault_tolerance import ToleranceHandler
+    from objstore.membership.health.fault_tolerance import ToleranceHandler
 
 __all__ = ["open_multidrive"]
 
@@ -77,7 +77,7 @@ class MultidriveBackend(Backend):
         register_drive_failures(router, self.directories)
 
     def tolerance_handler(self) -> ToleranceHandler:
-        from objstore.membership.voter_survey import survey_drives  # noqa: PLC0415 - loaded after the start
+        from objstore.membership.health.voter_survey import survey_drives  # noqa: PLC0415 - loaded after the start
 
         return standalone_tolerance(
             self,

@@ -42,7 +42,7 @@ from objstore.sqlite.ballast import BALLAST_BYTES
 from objstore.sqlite.overlay import overlaid
 
 if TYPE_CHECKING:
-    from objstore.membership.fault_tolerance import ToleranceHandler
+    from objstore.membership.health.fault_tolerance import ToleranceHandler
     from objstore.rpc.shared_page import SharedPage
 
 __all__ = ["open_single"]
@@ -67,7 +67,7 @@ class SingleBackend(Backend):
         register_writer(router, self.store.writer.submit)
 
     def tolerance_handler(self) -> ToleranceHandler:
-        from objstore.membership.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded after the start
+        from objstore.membership.health.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded after the start
 
         survey = partial(survey_one_drive, self.catalog, lambda: self.monitor.is_online)
         return standalone_tolerance(self, survey)

@@ -36,7 +36,7 @@ from objstore.storage.timed_system import TimedSystem
 from objstore.storage.trash_lock import lock_folder
 
 if TYPE_CHECKING:
-    from objstore.membership.fault_tolerance import Survey, ToleranceHandler
+    from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
 
 __all__ = [
     "add_health_checks",
@@ -170,7 +170,7 @@ def standalone_tolerance(
     survey: Callable[[], Awaitable[Survey]],
     place_catalog: Callable[[], Awaitable[None]] | None = None,
 ) -> ToleranceHandler:
-    from objstore.membership.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - loaded after the start
+    from objstore.membership.health.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - loaded after the start
 
     return ToleranceHandler(
         control=backend.control,

@@ -13,8 +13,8 @@ from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.peers.secret import read_secrets
 from objstore.drives.cluster_drives import ClusterDrives
-from objstore.membership.join import asked_by_worker
-from objstore.membership.member_watch import MemberWatch
+from objstore.membership.joining.join import asked_by_worker
+from objstore.membership.nodes.member_watch import MemberWatch
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.model.instant import MS_PER_SECOND

@@ -27,7 +27,7 @@ from objstore.rpc.router import Router
 from objstore.server.request_path import Process, RequestPath
 
 if TYPE_CHECKING:
-    from objstore.membership.serving_leases import ServingLeases
+    from objstore.membership.control.serving_leases import ServingLeases
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["propagate_from_main", "propagate_through_main", "register_iam_wait", "skip_at_startup"]

@@ -26,9 +26,9 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.drives.cluster_drives import DIRECTORIES
 from objstore.drives.published import PublishedDirectory
 from objstore.integrity.store_reader import read_layout
-from objstore.membership.control_backup import encode_saved
-from objstore.membership.recovery import EXPORT, Piece
-from objstore.membership.root_keys import KEY, seal_keys_of
+from objstore.membership.control.backup import encode_saved
+from objstore.membership.control.rebuild import EXPORT, Piece
+from objstore.membership.joining.root_keys import KEY, seal_keys_of
 from objstore.metadata.nodes.export import EXPORT_PARTITION, PartitionExport
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader

@@ -15,10 +15,10 @@ from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import CLUSTER_KEY, Change
 from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
-from objstore.membership.control_repair import ControlRepair
-from objstore.membership.control_store import ControlHealth
-from objstore.membership.control_sync import PeerSync
-from objstore.membership.serving_leases import ServingLeases
+from objstore.membership.control.repair import ControlRepair
+from objstore.membership.control.serving_leases import ServingLeases
+from objstore.membership.control.store import ControlHealth
+from objstore.membership.control.sync import PeerSync
 from objstore.model.errors import Unavailable
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Instant

@@ -39,7 +39,7 @@ _TUNED: Final = {
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
     "objstore.jobs.repair._IDLE_S": 0.5,
-    "objstore.membership.etcd_members._LOOK_S": 1.0,
+    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
     **with_timeouts(demote_s=3.0, fallback_s=2.0),
 }
 Promise = dict[str, Any] | None

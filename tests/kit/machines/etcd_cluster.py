@@ -22,9 +22,9 @@ from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.version_check import minor_of, running_versions
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
-from objstore.membership.diagnosis import PROBLEMS
-from objstore.membership.etcd_node import PART
-from objstore.membership.removal import node_address
+from objstore.membership.control.etcd_node import PART
+from objstore.membership.control.removal import node_address
+from objstore.membership.health.diagnosis import PROBLEMS
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method

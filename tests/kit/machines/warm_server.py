@@ -45,7 +45,7 @@ def few_partitions(count: int) -> dict[str, Any]:
         "objstore.server.gateway.services.CLUSTER_SPREAD": count,
         "objstore.drives.local_catalog.METADATA_PARTITIONS": count,
         "objstore.cluster.ring_builder.METADATA_PARTITIONS": count,
-        "objstore.membership.voter_survey.METADATA_PARTITIONS": count,
+        "objstore.membership.health.voter_survey.METADATA_PARTITIONS": count,
         "objstore.integrity.backup.cluster.ALL_PARTITIONS": [*range(count)],
         "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
         "objstore.replication.data_rings.DATA_PARTITIONS": 64,

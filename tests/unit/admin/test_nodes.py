@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.admin.nodes import put_together
 from objstore.cluster.nodes import DRAINED
 from objstore.cluster.peers.peer import NodeView
-from objstore.membership.changes import HoldingNode
+from objstore.membership.nodes.changes import HoldingNode
 
 
 def test_a_node_that_left_the_list_is_shown_while_it_has_data() -> None:

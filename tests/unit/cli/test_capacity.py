@@ -24,7 +24,7 @@ from objstore.cluster.nodes import STORAGE, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
-from objstore.membership.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.model.errors import InvalidArgument
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.placement import ONE_ZONE

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from objstore.jobs.bucket_recovery import ABANDONED_S, BucketRecovery
-from objstore.membership.restored_buckets import RestoredBuckets
+from objstore.membership.control.restored_buckets import RestoredBuckets
 from objstore.model.errors import NoSuchBucket, OperationAborted
 from objstore.model.names import ObjectKey
 from objstore.service.registry import _CODEC, BUCKETS

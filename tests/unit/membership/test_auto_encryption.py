@@ -8,7 +8,7 @@ import msgspec
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.nodes import NODES, REMOVED, record_node
-from objstore.membership.auto_encryption import AutoEncryptionWatch, record_auto_encryption
+from objstore.membership.joining.auto_encryption import AutoEncryptionWatch, record_auto_encryption
 from objstore.tasks import background
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 

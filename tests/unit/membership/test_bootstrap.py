@@ -13,7 +13,7 @@ from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.settings import ClusterSettings
-from objstore.membership.bootstrap import (
+from objstore.membership.joining.bootstrap import (
     KNOWN,
     Bootstrapper,
     awaited,
@@ -21,7 +21,7 @@ from objstore.membership.bootstrap import (
     require_first,
     require_no_other,
 )
-from objstore.membership.local_drives import name_without_disks
+from objstore.membership.local.drives import name_without_disks
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.rpc.router import Router

@@ -13,7 +13,7 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, publish_ring
 from objstore.jobs.rebalance_progress import MoveProgress, note_progress
-from objstore.membership.changes import ChangeRequest, RingChanges
+from objstore.membership.nodes.changes import ChangeRequest, RingChanges
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings, read_rings

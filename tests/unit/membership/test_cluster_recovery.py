@@ -17,9 +17,11 @@ from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.drives.directories import DataDirectory
-from objstore.membership import cluster_recovery
-from objstore.membership.catalog_copies import ShardLoss
-from objstore.membership.cluster_recovery import (
+from objstore.membership.control.rebuild import RECOVER, Recovered, Recovery, Seat
+from objstore.membership.local.replicas import LocalReplicas
+from objstore.membership.recovery import command as cluster_recovery
+from objstore.membership.recovery.catalog_copies import ShardLoss
+from objstore.membership.recovery.command import (
     PENDING_KEY,
     ClusterRecovery,
     RecoverCommand,
@@ -27,9 +29,7 @@ from objstore.membership.cluster_recovery import (
     ThisNode,
     emptied_partitions,
 )
-from objstore.membership.expulsion import EXPELLED
-from objstore.membership.local_replicas import LocalReplicas
-from objstore.membership.recovery import RECOVER, Recovered, Recovery, Seat
+from objstore.membership.recovery.expulsion import EXPELLED
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.rpc.router import Router

@@ -9,7 +9,7 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.rings import DATA_RINGS, ring_key
-from objstore.membership.control_backup import (
+from objstore.membership.control.backup import (
     RESTORED_KEY,
     decode_saved,
     encode_saved,

@@ -15,8 +15,8 @@ from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.drives.control_mirror import mirror_in
 from objstore.drives.directories import DataDirectory
-from objstore.membership.control_directory import ControlDirectory, control_task, mirror_file
-from objstore.membership.control_location import ControlLocation, has_member, locate_control
+from objstore.membership.control.directory import ControlDirectory, control_task, mirror_file
+from objstore.membership.control.location import ControlLocation, has_member, locate_control
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import format_drive
 from objstore.storage.node_mark import write_node

@@ -15,10 +15,10 @@ from objstore.cluster.control import lineage
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.lineage import REPAIRS, ControlDump, Fork, contains, make_stamp
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.membership import control_merge
-from objstore.membership.control_backup import recovered_content
-from objstore.membership.control_merge import merge
-from objstore.membership.control_repair import RESOLVE, ControlRepair
+from objstore.membership.control import merge as control_merge
+from objstore.membership.control.backup import recovered_content
+from objstore.membership.control.merge import merge
+from objstore.membership.control.repair import RESOLVE, ControlRepair
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.errors import Unavailable
 from objstore.model.objects import BucketRecord

@@ -8,7 +8,7 @@ import pytest
 
 from objstore.cluster.peers.roster import Roster
 from objstore.config.settings import ClusterSettings
-from objstore.membership.etcd_node import needed_program
+from objstore.membership.control.etcd_node import needed_program
 from objstore.model.startup import StartupError
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4")

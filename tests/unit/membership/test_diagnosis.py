@@ -10,7 +10,7 @@ from objstore.config.oidc import OidcSettings
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.setting_table import Kind, Scope
 from objstore.config.settings import Secret, UserSettings, build_settings, setting_rows
-from objstore.membership.diagnosis import NodeCondition, problems_in, shared_settings
+from objstore.membership.health.diagnosis import NodeCondition, problems_in, shared_settings
 
 
 def condition(access="root", secret="the secret", **values):

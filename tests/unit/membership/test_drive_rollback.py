@@ -8,7 +8,7 @@ import pytest
 
 from objstore.consensus import Membership
 from objstore.jobs.rebuild import marked_for_rebuild
-from objstore.membership import drive_rollback
+from objstore.membership.local import drive_rollback
 from objstore.metadata.replicas.discard_check import ReplicaProgress
 from objstore.metadata.replicas.log import LogEnd
 from objstore.rpc.router import Router

@@ -17,8 +17,8 @@ from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.settings import ClusterSettings
-from objstore.membership.etcd_node import EtcdNode
-from objstore.membership.removal import node_address
+from objstore.membership.control.etcd_node import EtcdNode
+from objstore.membership.control.removal import node_address
 from tests.kit.fakes.peer_nodes import node
 
 
@@ -41,9 +41,13 @@ class Subject:
         self.node._member = SimpleNamespace(
             part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
         )
-        monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
+        monkeypatch.setattr(
+            "objstore.membership.control.etcd_node.member_nodes", self._member_nodes
+        )
         self.hanging = ""
-        monkeypatch.setattr("objstore.membership.etcd_node.running_versions", self._responding)
+        monkeypatch.setattr(
+            "objstore.membership.control.etcd_node.running_versions", self._responding
+        )
 
     async def _responding(self, urls, _tls):
         return set(urls) - {node_address(f"{name}:9002").member_url for name in self.hanging}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from objstore.cluster.etcd.initial_members import MemberReport, MemberState
-from objstore.membership.etcd_rebuild import is_rebuild_due
+from objstore.membership.control.auto_rebuild import is_rebuild_due
 
 
 @pytest.mark.parametrize(

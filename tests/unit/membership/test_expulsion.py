@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.cluster.control.store import Item
-from objstore.membership.expulsion import EXPELLED, enforce_expulsion
+from objstore.membership.recovery.expulsion import EXPELLED, enforce_expulsion
 from objstore.model.startup import StartupError
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.node_mark import write_node

@@ -11,9 +11,9 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import read_tolerance, require_enough, store_tolerance
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.membership.changes import ChangeRequest
-from objstore.membership.fault_tolerance import Survey, ToleranceHandler
-from objstore.membership.redundancy import Redundancy
+from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.health.redundancy import Redundancy
+from objstore.membership.nodes.changes import ChangeRequest
 from objstore.model.errors import InvalidArgument, UpgradeIncomplete
 from objstore.model.fault_tolerance import LossLimit
 from objstore.model.startup import StartupError

@@ -9,8 +9,8 @@ import pytest
 
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.heal_progress import HealingStatus, HealProgress
-from objstore.membership.diagnosis import LINKS, Problem, no_response
-from objstore.membership.health_report import HealthChecks, HealthReport, conclude
+from objstore.membership.health.diagnosis import LINKS, Problem, no_response
+from objstore.membership.health.report import HealthChecks, HealthReport, conclude
 from objstore.model.errors import Unavailable
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit, LossLimits
 
@@ -46,7 +46,7 @@ def test_any_check_that_fails_or_hangs_makes_the_health_unknown(monkeypatch, nam
     )
     assert asyncio.run(checks.report()).health == "healthy"
     if broken is hang:
-        monkeypatch.setattr("objstore.membership.diagnosis._CHECK_S", 0.05)
+        monkeypatch.setattr("objstore.membership.health.diagnosis._CHECK_S", 0.05)
     checks = replace(checks, **{name: {"drives": broken} if name == "problems" else broken})
     report = asyncio.run(checks.report())
     assert (report.health, report.is_healthy(), report.is_ready()) == ("unknown", False, False)

@@ -19,11 +19,11 @@ from objstore.cluster.peers.peers import DISCOVER
 from objstore.cluster.peers.secret import new_secret
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.settings import ClusterSettings
-from objstore.membership.bootstrap import KNOWN
-from objstore.membership.control_location import ControlLocation
-from objstore.membership.join import asked_by_worker, find_cluster, listening, nodes_notice
-from objstore.membership.member_watch import MemberWatch
-from objstore.membership.stored_roster import stored_roster
+from objstore.membership.control.location import ControlLocation
+from objstore.membership.joining.bootstrap import KNOWN
+from objstore.membership.joining.join import asked_by_worker, find_cluster, listening, nodes_notice
+from objstore.membership.joining.stored_roster import stored_roster
+from objstore.membership.nodes.member_watch import MemberWatch
 from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
@@ -77,7 +77,7 @@ def _short_waits(monkeypatch):
         "seeds._INTERVAL_S",
         "peer_address._RETRY_S",
     ):
-        monkeypatch.setattr(f"objstore.membership.{name}", 0.02)
+        monkeypatch.setattr(f"objstore.membership.joining.{name}", 0.02)
 
 
 @pytest.fixture

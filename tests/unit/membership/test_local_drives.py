@@ -18,8 +18,7 @@ from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, list_nodes, rec
 from objstore.config.settings import build_settings
 from objstore.drives.cluster_drives import DIRECTORIES, register_drives
 from objstore.drives.control_mirror import FOLDER
-from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
-from objstore.membership.local_drives import (
+from objstore.membership.local.drives import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
@@ -29,6 +28,7 @@ from objstore.membership.local_drives import (
     record_gateway,
     secret_file,
 )
+from objstore.membership.nodes.gateways import deregister_gateway, keep_gateway_registered
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
@@ -178,7 +178,7 @@ def test_a_replacement_is_formatted_unless_a_mount_is_missing(
         slots, name, _ = await start.run()
         await record_node(start.control, name, lambda record: replace(record, out=out))
         roots = {directory.stat().st_ino for directory in settings.storage.dirs if was_mount}
-        monkeypatch.setattr("objstore.membership.local_drives._ROOT_INODES", roots)
+        monkeypatch.setattr("objstore.membership.local.drives._ROOT_INODES", roots)
         for directory in settings.storage.dirs:
             directory.rename(directory.with_suffix(".old"))
         start.new_name = "second"
@@ -206,7 +206,7 @@ def test_a_node_that_gets_the_address_of_another_leaves_its_drives_alone(setting
 
 
 def test_a_gateway_that_was_forgotten_registers_again(settings, monkeypatch) -> None:
-    monkeypatch.setattr("objstore.membership.gateways._CHECK_S", 0.01)
+    monkeypatch.setattr("objstore.membership.nodes.gateways._CHECK_S", 0.01)
 
     async def scenario(start):
         control = start.control

@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 
 from objstore.drives.directories import DataDirectory
-from objstore.membership.local_replicas import STORES, LocalReplicas
+from objstore.membership.local.replicas import STORES, LocalReplicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from tests.kit.fakes.memory_etcd import MemoryEtcd

@@ -12,7 +12,7 @@ from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import GATEWAY, REMOVED, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.membership.mark_out import GATEWAY_ABSENT_S, MarkOutJob
+from objstore.membership.nodes.mark_out import GATEWAY_ABSENT_S, MarkOutJob
 from objstore.model.errors import Unavailable
 from objstore.model.features import BASE_LEVEL, SUPPORTED_LEVEL
 from objstore.replication.data_rings import read_rings, update_ring

@@ -11,7 +11,14 @@ from objstore.clock import SystemClock
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.membership.recovery import PLAN_REBUILD, RECOVER, Recovery, RecoveryState, Seat, judge
+from objstore.membership.control.rebuild import (
+    PLAN_REBUILD,
+    RECOVER,
+    Recovery,
+    RecoveryState,
+    Seat,
+    judge,
+)
 from objstore.model.errors import InvalidArgument
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient, router_with

@@ -11,8 +11,8 @@ from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.rings import METADATA_RINGS, ring_key
 from objstore.consensus import Membership
-from objstore.membership.catalog_recovery import EPOCH_STEP, Restart, plan_catalog
-from objstore.membership.recovery_plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.membership.recovery.catalog_plan import EPOCH_STEP, Restart, plan_catalog
+from objstore.membership.recovery.plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument

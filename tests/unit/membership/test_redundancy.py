@@ -13,10 +13,10 @@ from objstore.cluster.nodes import DRAINED, REMOVED, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, newest_ring, publish_ring
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.membership.change_risks import change_warnings
-from objstore.membership.fault_tolerance import ToleranceHandler
-from objstore.membership.redundancy import SAFETY, Redundancy, RedundancyHandler, line_of
-from objstore.membership.voter_survey import ClusterSurvey
+from objstore.membership.health.fault_tolerance import ToleranceHandler
+from objstore.membership.health.redundancy import SAFETY, Redundancy, RedundancyHandler, line_of
+from objstore.membership.health.voter_survey import ClusterSurvey
+from objstore.membership.nodes.change_risks import change_warnings
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.model.errors import Unavailable
 from objstore.model.objects import Extent, Misplaced, Scheme

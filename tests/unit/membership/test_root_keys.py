@@ -12,7 +12,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.config.settings import AccessSettings, Secret
 from objstore.drives.store_key import RESET_FILE
-from objstore.membership.root_keys import KEY, shared_root_keys
+from objstore.membership.joining.root_keys import KEY, shared_root_keys
 from objstore.model.startup import StartupError
 from tests.kit.fakes.sealed_users import add_user, secret_of
 

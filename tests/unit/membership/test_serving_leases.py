@@ -12,8 +12,8 @@ import pytest
 
 from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.view import Write
-from objstore.membership.control_sync import BEHIND_S
-from objstore.membership.serving_leases import LEASES
+from objstore.membership.control.serving_leases import LEASES
+from objstore.membership.control.sync import BEHIND_S
 from objstore.model.errors import Unavailable
 from objstore.rpc.router import Router
 from objstore.tasks import background

@@ -17,10 +17,10 @@ from objstore.config.settings import Settings, StorageSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.discovery import discover_directories
 from objstore.drives.startup_plan import decide
-from objstore.membership.bootstrap import Bootstrapper, bootstrap_cluster
-from objstore.membership.local_replicas import STORES
-from objstore.membership.root_keys import KEY as ROOT_KEYS
-from objstore.membership.standalone_migration import forget_control, standalone_store
+from objstore.membership.joining.bootstrap import Bootstrapper, bootstrap_cluster
+from objstore.membership.joining.root_keys import KEY as ROOT_KEYS
+from objstore.membership.joining.standalone_migration import forget_control, standalone_store
+from objstore.membership.local.replicas import STORES
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
-from objstore.membership.voter_survey import ClusterSurvey
+from objstore.membership.health.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.placement import METADATA_PARTITIONS
 

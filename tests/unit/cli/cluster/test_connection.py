@@ -16,10 +16,10 @@ from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.peers.secret import new_secret
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.rebalance_progress import MoveProgress
-from objstore.membership.changes import CHANGE, Outlook
-from objstore.membership.diagnosis import PROBLEMS, Diagnosis
-from objstore.membership.fault_tolerance import FAULT_TOLERANCE
-from objstore.membership.redundancy import SAFETY, Redundancy
+from objstore.membership.health.diagnosis import PROBLEMS, Diagnosis
+from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE
+from objstore.membership.health.redundancy import SAFETY, Redundancy
+from objstore.membership.nodes.changes import CHANGE, Outlook
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit, LossLimits
 from objstore.observability.health import Readiness

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from objstore.cli.cluster.status import ClusterStatus
 from objstore.jobs.heal_progress import HealingStatus, HealProgress
-from objstore.membership.diagnosis import Problem
-from objstore.membership.health_report import conclude
+from objstore.membership.health.diagnosis import Problem
+from objstore.membership.health.report import conclude
 
 
 def test_status_shows_rebuild_progress_time_left_and_the_number_of_unrecoverable_objects():

@@ -13,7 +13,7 @@ from objstore.cluster.peers import handshake as greeting
 from objstore.cluster.peers import peer
 from objstore.drives import monitor as drive_watch
 from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
-from objstore.membership import removal
+from objstore.membership.control import removal
 from objstore.model.objects import Scheme
 from tests.kit.fakes.peer_nodes import node
 

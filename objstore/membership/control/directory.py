@@ -1,0 +1,324 @@
+"""The placement of a node's etcd mirror and etcd member on its drives.
+
+The mirror is read from one drive, and copied to up to four others. If that drive fails or hangs, a copy takes over. Without any
+drive the mirror continues in a temporary folder, so that the node still serves the data of other nodes.
+
+The member has its data on one drive. If that drive fails, the member starts without data on another one, and joins etcd again.
+It returns to the old data if that comes back first, because etcd may need it for a quorum.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from math import inf
+from pathlib import Path
+from shutil import disk_usage
+from time import monotonic
+from typing import Final, Protocol, Self
+
+import apsw
+import structlog
+
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
+from objstore.drives.control_mirror import FOLDER
+from objstore.drives.directories import DataDirectory
+from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
+from objstore.model.errors import ObjstoreError
+from objstore.model.limits import MIB
+from objstore.storage.layout import IDENTITY_NAME
+from objstore.storage.scratch_folder import ScratchFolder
+from objstore.tasks import TaskScope, until_tick, wait_for_event
+
+__all__ = ["MIRROR_COPIES", "ControlDirectory", "Member", "control_task", "mirror_file"]
+
+MIRROR_COPIES: Final = 5
+"""The most drives of a node that hold its mirror. No erasure code survives the loss of more."""
+JOIN_S: Final = 30.0
+"""How long a member without data waits on a returning drive, unless `join` is called earlier."""
+REST_S: Final = 60.0
+"""How long a drive that is in service is avoided after the mirror could not be written to it."""
+_CHECK_S: Final = 2.0
+_EXHAUSTED_BYTES: Final = 4 * MIB
+
+_log = structlog.get_logger("objstore.cluster")
+
+
+def control_task(loop: Callable[..., Coroutine[None, None, None]], *arguments: object) -> TaskScope:
+    """Return the scope of a control store loop. It is restarted even during the node's start, which may wait for it."""
+    return TaskScope("control_task_failed", restarts_max=inf).add(partial(loop, *arguments))
+
+
+def mirror_file(directory: Path) -> Path:
+    """Return the path of the mirror in a data directory, and create its folder. Raises `OSError`, and blocks."""
+    (directory / FOLDER).mkdir(0o700, exist_ok=True)
+    return directory / FOLDER / CONTROL_FILE_NAME
+
+
+class Member(Protocol):
+    """This node's etcd member."""
+
+    @property
+    def is_serving(self) -> bool: ...
+
+    def start(self, folder: Path) -> None:
+        """Run the member with its files in `folder`, unless it runs."""
+        ...
+
+    async def kill(self) -> None:
+        """End the member at once. A graceful stop would wait for a quorum."""
+        ...
+
+    def set_aside(self, folder: Path) -> None:
+        """Make sure that the data in `folder` is not used again. Blocks."""
+        ...
+
+
+class ControlDirectory:
+    """`ControlOnDrives` of a cluster node. Use it in `async with`, and keep `run` running."""
+
+    generation = 0
+    has_majority = False
+    """So the monitor leaves a returning drive in use here, even if its return cannot be recorded yet."""
+
+    def __init__(
+        self,
+        control: EtcdMirror,
+        location: ControlLocation,
+        following: TaskScope,
+        member: Member | None,
+        temporary: ScratchFolder | None = None,
+    ) -> None:
+        """`temporary` is the folder that the mirror is in, if `location` has none."""
+        self.control = control
+        self.revision, self.get, self.list = control.revision, control.get, control.list
+        self.put, self.delete, self.watch = control.put, control.delete, control.watch
+        self._mirror_at, self._member_at = location
+        self._following = following
+        self._member = member
+        self._temporary = temporary
+        self._drives: dict[str, Path] | None = None
+        """The directories of the drives in service, by drive ID. None until the node has opened them."""
+        self._resting: dict[Path, float] = {}
+        self._join_at_s = 0.0
+        self._checked: set[Path] = set()
+        """The other directories that are known to hold no member data."""
+        self._changing = asyncio.Lock()
+        self._wake = asyncio.Event()
+        self.moved_at_s = -inf
+        """When the member last lost its drive."""
+
+    async def __aenter__(self) -> Self:
+        self._start_member()
+        return self
+
+    async def __aexit__(self, *_exception: object) -> None:
+        self._forget_temporary()
+
+    @property
+    def member_folder(self) -> Path | None:
+        """The folder of the member's files, or None while the node has no drive for it."""
+        return self._member_at and self._member_at / ETCD_FOLDER
+
+    @property
+    def has_drive(self) -> bool:
+        """Whether the member's folder is on a drive of this node."""
+        is_own = self._drives is not None or self._mirror_at is not None
+        return is_own and self._member_at is not None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the member's drive is in service. A new member that stopped at once could cost etcd its quorum."""
+        return self._member_at in (self._drives or {}).values()
+
+    async def open(self, directories: Iterable[DataDirectory]) -> None:
+        """Begin to use the drives that are in service."""
+        self._drives = {one.drive_id: one.directory for one in directories if one.drive}
+        await self._place()
+
+    # --- the drive monitor
+
+    def lose(self, name: str) -> None:
+        if self._drives is not None and self._drives.pop(name, None) is not None:
+            self.wake()
+
+    def was_full(self, _name: str) -> bool:
+        """`run` writes the mirror to a drive again when that has space."""
+        return False
+
+    async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
+        if self._drives is None or name in self._drives:
+            return
+        self._drives.pop(instead_of, None)
+        await self._place()  # Close the files of the drive that was there before.
+        self._drives[name] = path.parent
+        self._resting.pop(path.parent, None)
+        self._checked.discard(path.parent)
+        if self._member_at is None and not await asyncio.to_thread(has_member, path.parent):
+            # Joining takes etcd's majority away for a moment, and the drive's return has to be recorded first.
+            self._join_at_s = monotonic() + JOIN_S
+        await self._place()
+
+    # --- recovery
+
+    async def begin_anew(self, prepare: Callable[[Path], None], *, wait_s: float = 0.0) -> None:
+        """Stop the member, call `prepare` with its folder, and connect to etcd again. The member starts after `wait_s`."""
+        async with self._changing:
+            await self._following.end()
+            try:
+                if self._member is not None and (folder := self.member_folder) is not None:
+                    await self._member.kill()
+                    await asyncio.to_thread(prepare, folder)
+            finally:
+                self.control.reconnect()
+                self._following.begin()
+                self._join_at_s = monotonic() + wait_s
+                self._start_member()
+
+    def join(self) -> None:
+        """Let the member run now."""
+        self._join_at_s = 0.0
+        self.wake()
+
+    # --- placement
+
+    def wake(self) -> None:
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Keep the mirror and the member on working drives, until cancelled."""
+        while True:
+            await wait_for_event(self._wake, until_tick(_CHECK_S))
+            self._wake.clear()
+            await self._place()
+
+    async def _place(self) -> None:
+        async with self._changing:
+            for path in self.control.files.failed():
+                self._resting.setdefault(path.parents[1], monotonic() + REST_S)
+            if self._drives is not None:
+                await self._place_member([*self._drives.values()])
+            self._start_member()
+            await self._place_mirror([*(self._drives or {}).values()])
+
+    def _start_member(self) -> None:
+        if self._member and (folder := self.member_folder) and monotonic() >= self._join_at_s:
+            self._member.start(folder)
+
+    async def _place_member(self, drives: Sequence[Path]) -> None:
+        if self._member is None:
+            return
+        wanted = await asyncio.to_thread(self._choose, self._member, drives)
+        if wanted != self._member_at:
+            await self._member.kill()
+            _log.warning("etcd_member_moved", old=str(self._member_at), new=str(wanted))
+            self._checked.clear()
+            self._member_at, self.moved_at_s = wanted, monotonic()
+
+    def _choose(self, member: Member, drives: Sequence[Path]) -> Path | None:
+        """Return the directory for the member, and prepare it. Blocks."""
+        current = self._member_at if self._member_at in drives else None
+        for other in set(drives) - self._checked - {current}:
+            with suppress(OSError):
+                if has_member(other) and not (current and has_member(current)):
+                    return other
+                if has_member(other) and member.is_serving:
+                    member.set_aside(other / ETCD_FOLDER)
+                if not has_member(other):
+                    self._checked.add(other)
+        # Giving up intact data could cost etcd its quorum.
+        is_cramped = (
+            current is not None
+            and self.control.is_rebuilt_if_lost
+            and _free(current) < _EXHAUSTED_BYTES
+        )
+        if current is None or is_cramped:
+            roomy = [other for other in drives if _free(other) > 2 * FREE_BYTES_MIN]
+            if current is not None and roomy:
+                with suppress(OSError):
+                    member.set_aside(current / ETCD_FOLDER)
+            current = next(iter(roomy), current) or next(iter(drives), None)
+        if current is not None:
+            with suppress(OSError):  # The monitor takes a failed drive away.
+                _make_member_folder(current)
+        return current
+
+    async def _place_mirror(self, drives: Sequence[Path]) -> None:
+        now_s = monotonic()
+        rested = {directory for directory, end_s in self._resting.items() if now_s >= end_s}
+        usable = [directory for directory in drives if directory not in self._resting]
+        if self._mirror_at is None:
+            must_move = bool(usable)
+        elif self._drives is None or self._mirror_at in drives:
+            # A full file is rewritten at the next connection to etcd, so it stays unless there is a better place.
+            must_move = self.control.files.has_failed and bool(
+                usable or not self.control.files.is_full
+            )
+        else:
+            must_move = True
+        if must_move:
+            await self._move_mirror(next(iter(usable), None))
+        elif self._mirror_at is not None and (successor := self.control.files.successor()):
+            self._resting[self._mirror_at] = now_s + REST_S
+            await self._move_mirror(successor.parents[1])
+        copies = [d for d in usable if d != self._mirror_at and d not in self._resting]
+        wanted = {d / FOLDER / CONTROL_FILE_NAME: d for d in copies[: MIRROR_COPIES - 1]}
+        for path in self.control.files.keep_copies(wanted):
+            try:
+                await self.control.add_copy(await asyncio.to_thread(_mirror_on_drive, wanted[path]))
+            except (ObjstoreError, apsw.Error, OSError):
+                self._resting[wanted[path]] = now_s + REST_S
+        for directory in rested:
+            self._resting.pop(directory, None)
+
+    async def _move_mirror(self, directory: Path | None) -> None:
+        temporary = None if directory else await asyncio.to_thread(ScratchFolder)
+        await self._following.end()
+        try:
+            if temporary is not None:
+                await self.control.move_to(await asyncio.to_thread(mirror_file, temporary.path))
+            elif directory is not None:
+                await self.control.move_to(await asyncio.to_thread(_mirror_on_drive, directory))
+        except (ObjstoreError, apsw.Error, OSError) as error:
+            _log.warning("control_cannot_leave", folder=str(self._mirror_at), cause=str(error))
+            if directory is not None:
+                self._resting[directory] = monotonic() + REST_S
+                self.wake()
+            if temporary is not None:
+                temporary.close()
+            return
+        finally:
+            self._following.begin()
+        if self._mirror_at is not None:
+            _log.warning("control_left", folder=str(self._mirror_at / FOLDER))
+        if directory is not None:
+            _log.info("control_returned", folder=str(directory / FOLDER))
+        self._forget_temporary()
+        self._mirror_at, self._temporary = directory, temporary
+
+    def _forget_temporary(self) -> None:
+        temporary, self._temporary = self._temporary, None
+        if temporary is not None:
+            temporary.close()
+
+
+def _mirror_on_drive(directory: Path) -> Path:
+    """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
+    (directory / IDENTITY_NAME).stat()
+    return mirror_file(directory)
+
+
+def _make_member_folder(directory: Path) -> None:
+    if not (directory / ETCD_FOLDER).is_dir():
+        _mirror_on_drive(directory)
+        (directory / ETCD_FOLDER).mkdir(0o700, exist_ok=True)
+
+
+def _free(directory: Path) -> int:
+    with suppress(OSError):
+        return disk_usage(directory).free
+    return 0

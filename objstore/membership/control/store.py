@@ -1,0 +1,224 @@
+"""The control store of a cluster node: a managed or external etcd, and the local file that mirrors it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import structlog
+
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.mirror_messages import Link
+from objstore.cluster.control.problems import (
+    BEHIND,
+    ETCD_CUT_OFF,
+    ETCD_FULL,
+    ETCD_LOST,
+    ETCD_UNREACHABLE,
+    FULL_REMEDY_EXTERNAL,
+    FULL_REMEDY_MANAGED,
+    ROLLED_BACK,
+    explained,
+)
+from objstore.cluster.control.retrying_store import RetryingControlStore
+from objstore.cluster.control.view import ControlView
+from objstore.cluster.etcd.program import EtcdProgram
+from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.failure_detector import Health
+from objstore.cluster.nodes import NODES
+from objstore.cluster.peers.peers import Peers
+from objstore.config.control_address import (
+    parse_control,
+)
+from objstore.config.settings import ClusterSettings
+from objstore.drives.control_mirror import FOLDER
+from objstore.membership.control.admission import Admission
+from objstore.membership.control.auto_rebuild import EtcdRebuild
+from objstore.membership.control.directory import ControlDirectory, control_task, mirror_file
+from objstore.membership.control.etcd_node import EtcdNode
+from objstore.membership.control.location import ControlLocation
+from objstore.membership.control.rebuild import Recovery
+from objstore.membership.control.removal import EtcdMembership, RemovedNodes
+from objstore.membership.control.repair import ControlRepair
+from objstore.membership.control.sync import PeerSync
+from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
+from objstore.model.instant import Clock
+from objstore.model.names import NodeId
+from objstore.observability.health import Readiness
+from objstore.storage.scratch_folder import ScratchFolder
+
+__all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
+
+SPACE_CHECK_S: Final = 30.0
+_FULL_CHECK_S: Final = 2.0
+_ELECTION_S: Final = 14.0
+_REBOOT_S: Final = 600.0
+"""An outage of etcd is routine for `_ELECTION_S`, or for this long while a stopped node or an etcd version explains it."""
+
+_log = structlog.get_logger("objstore.control")
+
+
+class ClusterControl(NamedTuple):
+    """The control store of a node, and what is done about its members."""
+
+    home: ControlDirectory
+    removed: RemovedNodes
+    membership: EtcdMembership | None
+    """None where nodes use an etcd of somebody else."""
+    missing: Callable[[], Awaitable[tuple[str, ...]]]
+    """Whose etcd would have to serve, so that any one machine can be lost."""
+    node: EtcdNode
+    report_to: Callable[[Readiness], None]
+    """Adds the checks and notices of the control store."""
+    restored_buckets: set[str]
+    """See `ControlRepair`."""
+
+
+@asynccontextmanager
+async def open_cluster_control(
+    cluster: ClusterSettings,
+    peers: Peers,
+    location: ControlLocation,
+    program: EtcdProgram | None,
+    clock: Clock,
+    *,
+    had_part: bool,
+) -> AsyncIterator[ClusterControl]:
+    """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster.
+
+    `had_part` means that the node has held catalog replicas. It then knows that a cluster exists, even if etcd is empty.
+    """
+    node = EtcdNode(cluster, peers, had_part=had_part)
+    async with AsyncExitStack() as stack:
+        named, node.program = parse_control(cluster.control), program
+        await (await stack.enter_async_context(node.process)).end()  # `ControlDirectory` starts it.
+        source = await stack.enter_async_context(
+            EtcdControlStore(named or node.etcd(), jitter=random.Random())  # noqa: S311 - spreads retries
+        )
+        temporary = None if location.mirror else await asyncio.to_thread(ScratchFolder)
+        directory = temporary.path if temporary else location.mirror or Path()
+        control = await _open_mirror(stack, directory, source, node)
+        if program is not None and location.member is not None:
+            node_id, folder = NodeId(peers.roster.node_id), location.member / FOLDER
+            node.admission = Admission(
+                RetryingControlStore(control), node_id, peers.address, folder
+            )
+        removal = RemovedNodes(control, peers.roster.node_id, peers.address)
+        await stack.enter_async_context(control_task(removal.follow))
+        peers.control_position = lambda: tuple(control.position)
+        repair = ControlRepair(source)
+        repair.register(peers.router)
+        sync = PeerSync(
+            control, peers.others, repair, lambda node: peers.watch.health(node) is Health.ALIVE
+        )
+        sync.register(peers.router)
+        following = await stack.enter_async_context(control_task(sync.run))
+        health = ControlHealth(control, repair, source.check_space, None if named else node)
+        await stack.enter_async_context(control_task(health.watch_space))
+        home = node.home = ControlDirectory(
+            control, location, following, node if program else None, temporary
+        )
+        await stack.enter_async_context(home)
+        await stack.enter_async_context(control_task(home.run))
+        recovery = Recovery(home, source, peers.others, clock, node.seat())
+        recovery.register(peers.router)
+        if named is None:
+            rebuild = EtcdRebuild(node, home, source, peers, recovery)
+            await stack.enter_async_context(control_task(rebuild.run).add(rebuild.settle))
+        await node.check_cluster(control)
+        membership = None if named else EtcdMembership(node.etcd())
+        yield ClusterControl(
+            home,
+            removal,
+            membership,
+            node.missing,
+            node,
+            health.report_to,
+            repair.restored_buckets,
+        )
+
+
+async def _open_mirror(
+    stack: AsyncExitStack, directory: Path, source: EtcdControlStore, node: EtcdNode
+) -> EtcdMirror:
+    path, jitter = await asyncio.to_thread(mirror_file, directory), random.Random()  # noqa: S311 - spreads retries
+    control = node.control = EtcdMirror(path, source, jitter=jitter, on_fatal=node.note_failure)
+    control.on_wrong_etcd = source.forget_servers
+    await stack.enter_async_context(control)
+    if node.program is not None:
+        await stack.enter_async_context(control_task(_wake_on_changes, control, node))
+    return control
+
+
+async def _wake_on_changes(control: EtcdMirror, node: EtcdNode) -> None:
+    jitter = random.Random()  # noqa: S311 - spreads retries
+    await ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake()).follow()
+
+
+class ControlHealth:
+    """Names a lagging mirror, and an unreachable, full or rolled-back etcd, each with its remedy."""
+
+    def __init__(
+        self,
+        mirror: EtcdMirror,
+        repair: ControlRepair,
+        check_space: Callable[[], Awaitable[None]],
+        node: EtcdNode | None = None,
+    ) -> None:
+        """`node` is None for an external etcd."""
+        self._mirror = mirror
+        self._repair = repair
+        self._check_space = check_space
+        self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if node else FULL_REMEDY_EXTERNAL)
+        self._node = node
+        self._outage_s = self._unexplained_s = 0.0
+
+    def report_to(self, readiness: Readiness) -> None:
+        readiness.add_check("control", lambda: BEHIND if self._mirror.is_behind else "")
+        readiness.add_notice("etcd", self._etcd_notice)
+        readiness.add_notice("rollback", self._rollback_notice)
+
+    async def watch_space(self) -> None:
+        """Detect a full etcd before a client does, and notice when it has space again. Runs until cancelled."""
+        mirror, waited_s = self._mirror, 0.0
+        while True:
+            await asyncio.sleep(_FULL_CHECK_S)
+            waited_s += _FULL_CHECK_S
+            is_up = mirror.problem is None
+            self._outage_s = 0.0 if is_up else self._outage_s + _FULL_CHECK_S
+            is_routine = is_up or (self._node is not None and self._node.explains_outage())
+            self._unexplained_s = 0.0 if is_routine else self._unexplained_s + _FULL_CHECK_S
+            if mirror.is_etcd_full or waited_s >= SPACE_CHECK_S:
+                waited_s = 0.0
+                with suppress(Unavailable):  # The mirror reports an unreachable etcd.
+                    await self._probe()
+
+    async def _probe(self) -> None:
+        try:
+            await self._check_space()
+        except StorageFull:
+            if not self._mirror.is_etcd_full:
+                _log.error("etcd_full", cause=self._full)
+            self._mirror.is_etcd_full = True
+        else:
+            self._mirror.is_etcd_full = False
+
+    def _etcd_notice(self) -> str:
+        problem = self._mirror.problem
+        if problem is None:
+            return self._full if self._mirror.is_etcd_full else ""
+        if self._mirror.find_relay() is None or isinstance(problem, ControlStoreUnfit):
+            text = explained(problem).message
+            is_lasting = self._outage_s >= _REBOOT_S or self._unexplained_s >= _ELECTION_S
+            return text + ETCD_LOST if is_lasting and text == ETCD_UNREACHABLE else text
+        return ETCD_CUT_OFF
+
+    def _rollback_notice(self) -> str:
+        is_diverged = self._mirror.position.link == Link.DIVERGED
+        if is_diverged and not self._repair.has_conflicts:
+            return ROLLED_BACK
+        return self._repair.notice()

@@ -1,0 +1,213 @@
+"""Surveys of the groups that work by majority: catalog partitions, the control store and the coordinator's electorate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.nodes import list_nodes
+from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.consensus import ReplicaId
+from objstore.membership.health.fault_tolerance import Survey
+from objstore.membership.health.loss_limits import Voters
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.coordinator.connectivity import Connectivity
+from objstore.metadata.nodes.replication_status import (
+    Holders,
+    ReplicationStatus,
+    ReplicationStatusBoard,
+    led_holders,
+)
+from objstore.metadata.replicas.host import ReplicaHost
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import NodeId, PartitionId
+from objstore.model.objects import Extent
+from objstore.placement import METADATA_PARTITIONS
+from objstore.replication.quorums import Place
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
+
+__all__ = [
+    "ClusterSurvey",
+    "cut_off_nodes",
+    "led_in",
+    "partition_voters",
+    "survey_drives",
+    "survey_one_drive",
+    "voting_group",
+]
+
+_HAS_REPAIRS: Final = Method[None, bool]("repair.pending", 3.0)
+"""Returns whether the partitions that a node leads have entries in their repair queue. It is for and from older nodes."""
+_QUEUE: Final = Method[None, tuple[Extent, ...] | None]("repair.queue", 3.0)
+"""Returns the extents in those queues, or None if there are too many or they cannot be read."""
+_QUEUED_MAX: Final = 256
+_MISPLACED_MAX: Final = 4096
+_PROBE_KEY: Final = "probe"
+_PROBE_S: Final = 4.0
+_LEADERLESS_S: Final = 2.0
+"""How long a survey looks for a partition's leader. During a leadership transfer, no node reports the partition."""
+_RETRY_S: Final = 0.2
+
+_Led = Mapping[PartitionId, Holders]
+
+
+async def _short_queue(catalog: Catalog, limit: int = _QUEUED_MAX) -> tuple[Extent, ...] | None:
+    try:
+        extents = tuple(item.extent for _, item in await catalog.repairs(limit=limit + 1))
+    except ObjstoreError:
+        return None
+    is_short = (
+        len(extents) <= limit and sum(len(one.misplaced) for one in extents) <= _MISPLACED_MAX
+    )
+    return extents if is_short else None
+
+
+async def survey_one_drive(catalog: Catalog, is_online: Callable[[], bool]) -> Survey:
+    """Survey a standalone server whose catalog has no replicas."""
+    home = (Place("catalog"),) if is_online() else ()
+    return Survey([voting_group("catalog", 1, home)], await _short_queue(catalog))
+
+
+async def survey_drives(
+    control: ControlStore, catalog: Catalog, host: ReplicaHost, control_copies: Sequence[str]
+) -> Survey:
+    """Survey a standalone server with a replicated catalog. `control_copies` are the drives that vote in its control store."""
+    usable = {store.replica: Place(store.replica) for store in host.stores if store.is_usable}
+    collect = partial(led_holders, host, METADATA_PARTITIONS)
+    voters = await _partitions(control, await _completed(await collect(), collect), usable)
+    copies = tuple(Place(drive) for drive in control_copies if drive in usable)
+    voters.append(voting_group("control store", len(control_copies), copies))
+    return Survey(voters, await _short_queue(catalog))
+
+
+@dataclass(frozen=True)
+class ClusterSurvey:
+    """Surveys a cluster. A node that does not respond counts as offline."""
+
+    control: ControlStore
+    catalog: Catalog
+    replication: ReplicationStatusBoard
+    peers: Sequence[RemoteNode]
+    etcd_members: Callable[[], Awaitable[Mapping[str, bool]]]
+    """Returns whether each etcd member serves, by the address of its node. Empty for an external etcd."""
+    mirror_copies: Callable[[], int] = int
+    """Returns how many drives of a node hold the mirror from which the nodes rebuild etcd, or 0 if they do not."""
+
+    def register(self, router: Router) -> None:
+        async def has_repairs(_request: None) -> bool:
+            return await _short_queue(self.catalog, 0) is None
+
+        router.register(_HAS_REPAIRS, has_repairs)
+        router.register(_QUEUE, lambda _: _short_queue(self.catalog))
+
+    async def run(self) -> Survey:
+        statuses, members, error, queue = await asyncio.gather(
+            self.replication.collect(),
+            self.etcd_members(),
+            _control_error(self.control),
+            self._queue(),
+        )
+        cut_off = cut_off_nodes(statuses)
+        records = await list_nodes(self.control)
+        nodes = {
+            node: Place(node=node, zone=records[node].zone)
+            for node in (statuses.keys() & records.keys()) - cut_off
+        }
+        usable = {r: nodes[n]._replace(drive=r) for n in nodes for r in statuses[n].usable}
+        led = await _completed(led_in(statuses), self._led)
+        voters = await _partitions(self.control, led, usable)
+        electorate = self.replication.electorate
+        electing = tuple(place for node, place in nodes.items() if node in electorate)
+        voters.append(
+            voting_group("coordinator", len(electorate), electing)._replace(holds_data=False)
+        )
+        # A member is lost with the one drive of its node that has its files.
+        serving = tuple(
+            place._replace(drive=node)
+            for node, place in nodes.items()
+            if members.get(records[node].address)
+        )
+        if members:
+            copies = self.mirror_copies()
+            mirrors = tuple(usable[r] for n in nodes for r in statuses[n].usable[:copies])
+            voters.append(voting_group("etcd", len(members), serving)._replace(mirrors=mirrors))
+        if error:
+            voters.append(Voters("etcd", 1, (), (), holds_data=False))
+        return Survey(voters, queue, cut_off, error, len(statuses[self.replication.node_id].led))
+
+    async def _led(self) -> _Led:
+        return led_in(await self.replication.collect())
+
+    async def _queue(self) -> tuple[Extent, ...] | None:
+        """Return the repair queues of all nodes. An older node can only report that its queue is empty."""
+        responses, errors = await _QUEUE.broadcast(self.peers, None)
+        older, silent = await _HAS_REPAIRS.broadcast([p for p in errors if p.is_connected], None)
+        queues = [*responses.values(), await _short_queue(self.catalog)]
+        if silent or any(older.values()) or None in queues:
+            return None
+        return tuple(extent for queue in queues for extent in queue or ())
+
+
+async def _control_error(control: ControlStore) -> str:
+    """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
+    try:
+        async with asyncio.timeout(_PROBE_S):
+            await control.put(_PROBE_KEY, b"", expected_revision=1)
+    except TimeoutError:
+        return "etcd does not respond"
+    except ObjstoreError as error:
+        return error.message
+    return ""
+
+
+def led_in(statuses: Mapping[NodeId, ReplicationStatus]) -> _Led:
+    return {p: holders for status in statuses.values() for p, holders in status.led.items()}
+
+
+async def _completed(led: _Led, collect: Callable[[], Awaitable[_Led]]) -> _Led:
+    """Collect the leaders' reports again until each partition has one, or the time is up."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LEADERLESS_S):
+            while len(led) < METADATA_PARTITIONS:
+                await asyncio.sleep(_RETRY_S)
+                led = {**led, **await collect()}
+    return led
+
+
+def voting_group(component: str, size: int, online: tuple[Place, ...]) -> Voters:
+    return Voters(component, size, online, online if 2 * len(online) > size else ())
+
+
+async def _partitions(
+    control: ControlStore, led: _Led, usable: Mapping[ReplicaId, Place]
+) -> list[Voters]:
+    """Return the voters of all partitions. For one without a leader, the metadata ring names them."""
+    known = [led[partition] for partition in sorted(led)]
+    if len(led) < METADATA_PARTITIONS and (ring := await newest_ring(control, METADATA_RINGS)):
+        missing = set(map(PartitionId, range(ring.partitions_count))).difference(led)
+        known += [Holders(tuple(map(ReplicaId, ring.homes(p))), ()) for p in missing]
+    return [partition_voters(holders, usable) for holders in known]
+
+
+def partition_voters(holders: Holders, usable: Mapping[ReplicaId, Place]) -> Voters:
+    online, current = (
+        tuple(usable[r] for r in of if r in usable) for of in (holders.voters, holders.complete)
+    )
+    return Voters("catalog", len(holders.voters), online, current)
+
+
+def cut_off_nodes(statuses: Mapping[NodeId, ReplicationStatus]) -> set[NodeId]:
+    """Return few nodes that include an end of every cut link."""
+    links = Connectivity({node: status.down for node, status in statuses.items()}).cut_links()
+    nodes: set[NodeId] = set()
+    while left := sorted(link for link in links if nodes.isdisjoint(link)):
+        nodes.add(Counter(node for node, _ in left).most_common(1)[0][0])
+    return nodes

@@ -1,0 +1,70 @@
+"""The roster at startup, read from the node's newest mirror before any peer or etcd is contacted."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+import apsw
+
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.etcd.member_files import MemberFiles
+from objstore.cluster.nodes import NODES, decode_node
+from objstore.cluster.peers.roster import Roster
+from objstore.cluster.rings import METADATA_RINGS
+from objstore.config.nodes import listed_nodes, own_node
+from objstore.config.settings import ClusterSettings
+from objstore.drives.control_mirror import FOLDER, cluster_known_in
+from objstore.membership.control.location import ControlLocation
+from objstore.membership.control.removal import node_address
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import NodeId
+
+__all__ = ["stored_roster"]
+
+
+def stored_roster(
+    cluster: ClusterSettings,
+    node_id: NodeId,
+    directories: Sequence[Path],
+    location: ControlLocation,
+    *,
+    had_replica: bool,
+) -> tuple[Roster, str]:
+    """Return the roster, and the cluster ID if one is stored. Blocks.
+
+    `had_replica` shows that a cluster exists, even if the mirror of its control store is lost.
+    """
+    address, seeds = own_node(cluster), listed_nodes(cluster)
+    roster = Roster(address=address, node_id=node_id, seeds=seeds)
+    cluster_id = cluster_known_in(location.mirror) if location.mirror else ""
+    roster.has_directories = bool(directories)
+    roster.has_cluster = had_replica or bool(cluster_id)
+    if address in seeds:
+        roster.founders = seeds
+    elif location.member and not roster.has_cluster:
+        roster.founders = _interrupted_bootstrap(location.member / FOLDER, address)
+    roster.provisional = roster.founders
+    if cluster_id and location.mirror:
+        _read_members(roster, location.mirror / FOLDER / CONTROL_FILE_NAME)
+    return roster, cluster_id
+
+
+def _interrupted_bootstrap(folder: Path, address: str) -> Sequence[str]:
+    """Return the founders with which this node began to bootstrap etcd. It must not agree to any others."""
+    files = MemberFiles(folder / "etcd", node_address(address))
+    with suppress(OSError):
+        members = files.bootstrap_options()[0].partition("=")[2]
+        return [member.partition("=")[0] for member in members.split(",") if member]
+    return ()
+
+
+def _read_members(roster: Roster, mirror: Path) -> None:
+    """Read the node records. If the mirror is damaged, the seeds provide the members."""
+    with suppress(ObjstoreError, apsw.Error, OSError), closing(ControlReader(mirror)) as reader:
+        roster.records = [decode_node(item) for item in reader.list(NODES, after="", limit=0)]
+        has_addresses = any(record.address for record in roster.records)
+        if has_addresses and reader.list(METADATA_RINGS, after="", limit=1):
+            roster.provisional = ()

@@ -1,0 +1,1 @@
+"""Changes to the set of nodes: adding, draining, marking out and removing them."""

@@ -1,0 +1,338 @@
+"""Change requests: which nodes hold data, and the throttle of the rebalancer.
+
+A change is stored in the node records, and the next ring is computed from them. So any node can serve a request, and a dry run
+(`is_trial`) uses the same code as a real change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
+from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.ring_builder import PlacementError
+from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, is_balanced, newest_ring, read_rings
+from objstore.cluster.tolerance import read_tolerance
+from objstore.jobs.rebalance_progress import (
+    MoveProgress,
+    obstacle,
+    read_progress,
+    read_throttle,
+    set_throttle,
+)
+from objstore.membership.health.diagnosis import Problem
+from objstore.membership.nodes.change_risks import (
+    change_warnings,
+    idle_nodes,
+    offline_nodes,
+    require_catalog_quorum,
+    require_tolerance,
+)
+from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
+from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.model.objects import Scheme
+from objstore.placement import Ring
+from objstore.replication.data_rings import RingChange, open_rings, wanted_ring
+from objstore.replication.placement_report import PlacementReport, placement_report
+from objstore.replication.quorums import layout_limit
+from objstore.replication.scheme import describe_ring, schemes_of
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
+
+__all__ = ["CHANGE", "ChangeRequest", "HoldingNode", "Outlook", "RingChanges"]
+
+_LOOKUP_S: Final = 4.0
+_BYTES_A_SECOND: Final = 50_000_000
+"""What a move copies when it may take all of the time: reading, sending and syncing on common machines."""
+
+
+class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """What somebody wants."""
+
+    add: str = ""
+    """A node that is to hold data, by its address or id; `all` for those that wait."""
+    drain: str = ""
+    """A node that is to give its data away."""
+    is_gone: bool = False
+    """The node to drain will not come back; one that answers is refused."""
+    pace: int = -1
+    """How many hundredths of the time moves may take; below zero it stays."""
+    is_trial: bool = False
+    """Only say what would come of it."""
+
+
+class HoldingNode(msgspec.Struct, frozen=True, kw_only=True):
+    """A node and its part of the data."""
+
+    address: str
+    node_id: str
+    out: str
+    """Why it gets no data; empty where it does."""
+    share: float
+    """Of all shards, as the ring has it."""
+
+
+class Outlook(msgspec.Struct, frozen=True, kw_only=True):
+    """How data is kept then, and what has to move for that."""
+
+    scheme: str
+    nodes: tuple[HoldingNode, ...]
+    """Those of the list, and who else has data."""
+    ring_version: int
+    """The newest one."""
+    is_in_place: bool
+    """All data is where that ring has it."""
+    moves_bytes: int
+    """Bytes to be copied because of this change."""
+    takes_s: int
+    """How long that takes, by a rule of thumb."""
+    pace: int
+    move: MoveProgress | None
+    """The move that is under way, or the last one."""
+    etcd: tuple[str, ...] = ()
+    """Whose etcd counts, where a removal has changed that."""
+    shards: str = ""
+    """How data is kept then, as `k+m`: any k shards of a block are enough."""
+    losses_max: int = 0
+    """So many nodes can be lost at present, and all data is still there."""
+    placement: PlacementReport = PlacementReport()
+    """The usable capacity, and the effect of losing a zone."""
+    warnings: tuple[str, ...] = ()
+    """The risks of this change."""
+
+
+CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
+
+
+class RingChanges:
+    """Applies change requests."""
+
+    def __init__(
+        self,
+        control: ControlStore,
+        views: Callable[[], Sequence[NodeView]],
+        stored_bytes: Callable[[], Awaitable[int]],
+        forget_etcd: Callable[[str], Awaitable[tuple[str, ...]]] | None = None,
+        *,
+        is_reduced: bool = False,
+        etcd_nodes: Callable[[], Awaitable[Collection[str]]] | None = None,
+    ) -> None:
+        """`views` returns the state of all nodes, and `stored_bytes` the size of all buckets.
+
+        For the managed etcd, `forget_etcd` removes the member at an address and returns the others, and `etcd_nodes` returns the
+        addresses of the members. `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
+        """
+        self._control = control
+        self._views = views
+        self._stored_bytes = stored_bytes
+        self._forget_etcd = forget_etcd
+        self._is_reduced = is_reduced
+        self._etcd_nodes = etcd_nodes
+
+    def register(self, router: Router) -> None:
+        router.register(CHANGE, self.carry_out)
+
+    async def carry_out(self, request: ChangeRequest) -> Outlook:
+        """Apply a request, or only compute its effect.
+
+        `InvalidArgument` means that nothing was changed. After any other error the outcome is unknown.
+        """
+        records = tuple((await list_nodes(self._control)).values())
+        drained = _named(request.drain, records)
+        offline = offline_nodes(records, self._views())
+        if request.is_gone:
+            self._refuse_alive(drained)
+            catalog_ring = await newest_ring(self._control, METADATA_RINGS)
+            require_catalog_quorum(catalog_ring, drained, offline)
+        added = _named(request.add, records)
+        out = REMOVED if request.is_gone else DRAINED
+        change = partial(_changed, added=added, drained=drained, out=out)
+        holding = [record for record in records if STORAGE in record.roles]
+        if all(change(record).out for record in holding):
+            raise InvalidArgument("this change would leave no node that stores data")
+        require_tolerance(await read_tolerance(self._control), holding, [*map(change, holding)])
+        rings = await read_rings(self._control, DATA_RINGS)
+        before = rings[max(rings)]
+        try:
+            after = await wanted_ring(self._control, before, RingChange(node=change)) or before
+        except PlacementError as error:
+            raise InvalidArgument(error.message) from error
+        moves_bytes = 0 if after is before else self._moved_bytes(before, after, await self._size())
+        version = before.version if request.is_trial else after.version
+        etcd: tuple[str, ...] = ()
+        if not request.is_trial:
+            named = [record for record in records if record.node_id in added | drained]
+            # A client that disconnects cancels this handler, which must not leave half of a change.
+            etcd = await asyncio.shield(self._apply(request, named, change))
+        nodes = await nodes_of(self._control, slot_of)
+        shares = _shares(after, nodes)
+        listed = {view.address for view in self._views()}
+        pace = await read_throttle(self._control)
+        scheme = self._scheme(after)
+        return Outlook(
+            scheme=describe_ring(after, "nodes", is_reduced=self._is_reduced),
+            nodes=tuple(
+                HoldingNode(
+                    address=record.address,
+                    node_id=record.node_id,
+                    out=change(record).out,
+                    share=shares[record.node_id] / sum(shares.values()),
+                )
+                for record in holding
+                if record.address in listed or shares[record.node_id]
+            ),
+            ring_version=version,
+            is_in_place=await is_balanced(self._control, version),
+            moves_bytes=moves_bytes,
+            takes_s=round(moves_bytes / _BYTES_A_SECOND * 100 / max(pace, 1)),
+            pace=pace,
+            move=await read_progress(self._control),
+            etcd=etcd,
+            shards=f"{scheme.k}+{scheme.m}",
+            losses_max=await self._losses_max(rings, nodes),
+            placement=await self._placement(after),
+            warnings=tuple(change_warnings(before, after, offline)),
+        )
+
+    async def _placement(self, ring: Ring) -> PlacementReport:
+        """Without an answer from etcd, the report leaves out the zones of its members."""
+        members: Collection[str] = ()
+        if self._etcd_nodes is not None and len({member.zone for member in ring.members}) > 1:
+            with suppress(TimeoutError, ObjstoreError):
+                async with asyncio.timeout(_LOOKUP_S):
+                    members = await self._etcd_nodes()
+        return await placement_report(
+            self._control, ring, is_reduced=self._is_reduced, etcd_addresses=members
+        )
+
+    async def _apply(
+        self,
+        request: ChangeRequest,
+        records: Sequence[NodeRecord],
+        change: Callable[[NodeRecord], NodeRecord],
+    ) -> tuple[str, ...]:
+        """Store the change and publish the next ring. Return the remaining etcd members after a removal."""
+        etcd: tuple[str, ...] = ()
+        for record in records:
+            if change(record).out == REMOVED and self._forget_etcd is not None:
+                etcd = await self._forget_etcd(record.address)
+        try:
+            if request.pace >= 0:
+                await set_throttle(self._control, min(request.pace, 100))
+            for record in records:
+                await record_node(self._control, record.node_id, change)
+            await open_rings(self._control, ())
+        except (InvalidArgument, PlacementError) as error:
+            raise Unavailable(
+                f"the change is stored, but no ring was published: {error}"
+            ) from error
+        return etcd
+
+    async def _size(self) -> int:
+        """Return the stored bytes, or 0 if the catalog is unavailable: an estimate must not block the removal of a lost node."""
+        try:
+            async with asyncio.timeout(_LOOKUP_S):
+                return await self._stored_bytes()
+        except (TimeoutError, ObjstoreError):
+            return 0
+
+    async def problems(self) -> list[Problem]:
+        """Report nodes that get no data, and a rebalance that makes no progress."""
+        found = list(idle_nodes(list((await list_nodes(self._control)).values())))
+        if text := await self._obstacle():
+            found.append(Problem(name="rebalance", text=text))
+        return found
+
+    async def _obstacle(self) -> str:
+        version = max(await read_rings(self._control, DATA_RINGS))
+        if await is_balanced(self._control, version):
+            return ""
+        progress = await read_progress(self._control)
+        return obstacle(progress, version, await read_throttle(self._control))
+
+    def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
+        for view in self._views():
+            if view.node_id in nodes and view.state in {"self", "alive"}:
+                raise InvalidArgument(
+                    f"{view.address} is still running: drain it first, then stop and remove it"
+                )
+
+    async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:
+        """Return what all rings promise by which some data is still kept."""
+        losses_max = []
+        for version in sorted(rings, reverse=True):
+            ring = rings[version]
+            has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
+            limit = await asyncio.to_thread(layout_limit, ring, "node", is_reduced=self._is_reduced)
+            losses_max.append(limit if has_several else 0)
+            if await is_balanced(self._control, version):
+                break
+        return min(losses_max)
+
+    def _scheme(self, ring: Ring) -> Scheme:
+        """Return how new data is kept, where nobody says otherwise."""
+        return schemes_of(ring).of_class(is_reduced=self._is_reduced)
+
+    def _moved_bytes(self, before: Ring, after: Ring, stored_bytes: int) -> int:
+        """Estimate the bytes to copy: all data if the scheme changes, or else the shards whose primary drive changes."""
+        scheme = self._scheme(after)
+        kept_bytes = stored_bytes * scheme.width // scheme.k
+        if schemes_of(before).large != schemes_of(after).large:
+            return kept_bytes
+        before, after = before.widest, after.widest
+        slots = after.partitions_count * after.width
+        moved = sum(
+            old != new
+            for partition in map(PartitionId, range(after.partitions_count))
+            for old, new in zip(before.homes(partition), after.homes(partition), strict=True)
+        )
+        return kept_bytes * moved // slots
+
+
+def _shares(ring: Ring, nodes: Mapping[DriveId, NodeId]) -> Counter[NodeId]:
+    """Return which part of all shards each node has."""
+    shares: Counter[NodeId] = Counter()
+    for member, load in zip(ring.members, ring.widest.loads(), strict=True):
+        shares[nodes.get(member.drive, member.node)] += load
+    return shares
+
+
+def _named(name: str, records: Sequence[NodeRecord]) -> frozenset[NodeId]:
+    """Return the nodes that somebody means. Raises `InvalidArgument`."""
+    if not name:
+        return frozenset()
+    if name == "all":
+        return frozenset(record.node_id for record in records if record.out not in {"", REMOVED})
+    found = [
+        record
+        for record in records
+        if name in {record.node_id, record.address, record.address.rpartition(":")[0]}
+    ]
+    # A replacement can have the address of a node that was removed.
+    found = [record for record in found if record.out != REMOVED] or found
+    if len(found) != 1:
+        known = ", ".join(f"{record.address} ({record.node_id})" for record in found or records)
+        problem = (
+            "matches several nodes; use the ID of one of"
+            if found
+            else "is not a node; the nodes are"
+        )
+        raise InvalidArgument(f"{name} {problem} {known}")
+    return frozenset({found[0].node_id})
+
+
+def _changed(
+    record: NodeRecord, *, added: Collection[NodeId], drained: Collection[NodeId], out: str
+) -> NodeRecord:
+    if record.node_id in drained:
+        return msgspec.structs.replace(record, out=out)
+    return msgspec.structs.replace(record, out="") if record.node_id in added else record

@@ -1,0 +1,415 @@
+"""The server side of `objstore-node cluster recover`: restores a majority for etcd and for every metadata partition.
+
+    1. survey the catalog files of all nodes, and plan         a dry run ends here; nodes that wait in startup take part
+    2. rebuild etcd if it has no majority                      `recovery`
+    3. plan again, once new drives have registered             they could not while etcd was down
+    4. record that a catalog recovery is pending
+    5. expel the lost nodes and mark them removed              `expulsion`; before any history diverges from theirs
+    6. quarantine overruled catalogs that could return         `catalog_copies`; then back to 3
+    7. make one survivor the only voter of each partition      `catalog_recovery`; back to 3 if a copy is unreadable
+    8. assign these replicas as leaders, and reopen buckets
+    9. delete the pending record
+
+Every step is idempotent, so the command can be repeated after a crash at any point.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from time import monotonic
+from typing import Final, TypeVar
+
+import msgspec
+import structlog
+
+from objstore.clock import SystemClock
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.nodes import REMOVED, NodeRecord, record_node
+from objstore.cluster.ring_builder import PlacementError
+from objstore.cluster.rings import DATA_RINGS
+from objstore.consensus import Epoch, ReplicaId
+from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.membership.control.backup import decode_saved
+from objstore.membership.control.rebuild import (
+    PLAN_REBUILD,
+    RECOVER,
+    Recovered,
+    fetch_saved,
+    is_named,
+)
+from objstore.membership.health.diagnosis import Problem
+from objstore.membership.recovery.catalog_copies import (
+    ShardLoss,
+    count_loss,
+    set_aside,
+    survey_node,
+)
+from objstore.membership.recovery.catalog_plan import Restart
+from objstore.membership.recovery.expulsion import EXPELLED
+from objstore.membership.recovery.methods import FORCE, IMPORT, OPEN_BUCKETS
+from objstore.membership.recovery.plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.metadata.replicas.leader_assignments import LeaderAssignments
+from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
+from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.model.plural import counted
+from objstore.replication.data_rings import open_rings, read_rings
+from objstore.rpc.client import Client, RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router, is_unknown_method
+
+__all__ = [
+    "RECOVER_CLUSTER",
+    "ClusterRecovery",
+    "RecoverCommand",
+    "RecoveryReport",
+    "ThisNode",
+    "emptied_partitions",
+]
+
+T = TypeVar("T")
+
+PENDING_KEY: Final = "recovery/pending"
+"""Exists from step 4 to step 9. Its value is the JSON of the `RecoveryReport`."""
+EMPTIED_KEY: Final = "recovery/emptied"
+"""The time of the last recovery that restarted partitions empty, and their number, as a JSON array."""
+_EMPTIED_SHOWN_MS: Final = 7 * 86_400_000
+_SETTLE_S: Final = 60.0
+"""How long a recovery waits for new drives to register."""
+_STEP_S: Final = 180.0
+"""How long a step is retried, for example while a survivor finishes its startup."""
+_SETTLE_POLL_S: Final = 1.0
+_RETRY_S: Final = 0.2
+
+_log = structlog.get_logger("objstore.cluster")
+
+
+class RecoverCommand(msgspec.Struct, frozen=True):
+    """The arguments of `cluster recover`."""
+
+    without: tuple[str, ...] = ()
+    """The permanently lost nodes, by address."""
+    is_dry_run: bool = False
+
+
+class RecoveryReport(Recovered, frozen=True, kw_only=True):
+    """What a recovery does or did. The inherited fields are empty unless it `rebuilds_etcd`."""
+
+    is_dry_run: bool = False
+    rebuilds_etcd: bool = True
+    forced_partitions: int = 0
+    """Metadata partitions that lost their majority, and continue from a surviving replica."""
+    empty_partitions: int = 0
+    """Metadata partitions that lost all replicas, and restart empty."""
+    lost_nodes: tuple[str, ...] = ()
+    """The nodes that are marked removed."""
+    obstacle: str = ""
+    """Why the catalog is not recovered although it needs to be, and the remedy."""
+    copies: tuple[str, ...] = ()
+    """The quarantined, outdated or misplaced catalog files from which partitions continue."""
+    shard_loss: ShardLoss | None = None
+    """What becomes unreadable without the expelled nodes. None if there are none, or if an older release made the plan."""
+
+    @property
+    def changes_catalog(self) -> bool:
+        return bool(self.forced_partitions or self.empty_partitions)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether everything that was acknowledged is known to be present."""
+        return not (self.not_heard or self.backup_at or self.changes_catalog or self.obstacle)
+
+
+RECOVER_CLUSTER: Final = Method[RecoverCommand, RecoveryReport]("cluster.recover", 1_800.0)
+SURVEY: Final = Method[None, NodeSurvey]("recovery.survey", 30.0)
+_SET_ASIDE: Final = Method[CatalogFile, None]("recovery.set_aside", 30.0)
+_Count = tuple[dict[str, list[PartitionId]], dict[DriveId, str]]
+_COUNT: Final = Method[_Count, ShardLoss]("recovery.count", 120.0)
+"""Calls `count_loss`."""
+
+
+@dataclass(frozen=True, eq=False)
+class ThisNode:
+    """The local node. It is also an RPC `Client`, so that a recovery calls all survivors in the same way."""
+
+    address: str
+    node_id: NodeId
+    directories: Sequence[Path]
+    router: Router
+
+    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
+        try:
+            async with asyncio.timeout(deadline_s):
+                return await self.router.handle(method, body)
+        except TimeoutError as error:
+            raise Unavailable(f"{method} timed out") from error
+
+
+class ClusterRecovery:
+    """Runs a recovery on the node that the command calls, and surveys the local drives for other nodes."""
+
+    def __init__(
+        self,
+        local: ThisNode,
+        peers: Sequence[RemoteNode],
+        control: ControlStore,
+        remove_etcd_member: Callable[[str], Awaitable[object]] | None,
+    ) -> None:
+        """`remove_etcd_member` takes a node's address. It is None for an external etcd."""
+        self._local = local
+        self._peers = peers
+        self._control = control
+        self._remove_etcd_member = remove_etcd_member
+        self._running: asyncio.Task[RecoveryReport] | None = None
+        self._unreadable: dict[str, list[PartitionId]] = {}
+        """The partitions of copies that could not be imported, which later plans ignore."""
+
+    def register(self) -> None:
+        local, router = self._local, self._local.router
+        survey = partial(survey_node, local.address, local.node_id, local.directories)
+        router.register(SURVEY, lambda _: asyncio.to_thread(survey))
+        router.register(_SET_ASIDE, lambda file: asyncio.to_thread(set_aside, file))
+        router.register(_COUNT, self._count)
+        router.register(RECOVER_CLUSTER, self._serve)
+
+    async def close(self) -> None:
+        """Cancel a recovery in progress."""
+        if self._running is not None and not self._running.done():
+            self._running.cancel()
+            await asyncio.wait([self._running])
+
+    async def _count(self, request: _Count) -> ShardLoss:
+        if not await self._control.list(DATA_RINGS, limit=1):
+            raise Unavailable("this node has no copy of the data rings")
+        healing = dict.fromkeys(await marked_for_rebuild(self._control), "")
+        files, lost = request[0], healing | request[1]
+        loss = await asyncio.to_thread(count_loss, files, lost, await read_rings(self._control))
+        loss.is_estimate |= bool(healing and loss.objects)  # Some shards may be rebuilt already.
+        return loss
+
+    async def _serve(self, command: RecoverCommand) -> RecoveryReport:
+        """Run the recovery in its own task, so that it continues if the command disconnects."""
+        if self._running is not None and not self._running.done():
+            raise InvalidArgument("a recovery is already in progress on this node")
+        self._running = asyncio.get_running_loop().create_task(self._recover(command))
+        return await asyncio.shield(self._running)
+
+    async def _recover(self, command: RecoverCommand) -> RecoveryReport:
+        self._unreadable.clear()
+        surveys, silent = await self._survey_all()
+        lost = [each for each in silent if any(is_named(each, name) for name in command.without)]
+        etcd = await PLAN_REBUILD.call(self._local, lost)
+        source = next(c for c, s in surveys.items() if s.address == etcd.source) if etcd else None
+        plan, pending, clients = await self._plan(command.without, source, is_first=True)
+        report = _report(etcd, plan, pending)
+        if etcd is None and (plan.obstacle or not report.changes_catalog):
+            raise InvalidArgument(
+                plan.obstacle
+                or "etcd and every metadata partition have a majority: there is nothing to recover. "
+                "To remove a lost node, use `objstore-node cluster remove`"
+            )
+        report = msgspec.structs.replace(report, shard_loss=await _shard_loss(plan, clients))
+        if command.is_dry_run:
+            return msgspec.structs.replace(report, is_dry_run=True)
+        if etcd is not None:
+            try:
+                await RECOVER.call(self._local, lost)
+            except InvalidArgument:
+                if await PLAN_REBUILD.call(self._local, lost) is not None:
+                    raise  # Otherwise the nodes have rebuilt etcd by themselves meanwhile.
+        if not (report.changes_catalog or plan.obstacle):
+            return report
+        return await self._recover_catalog(etcd, command.without, report.shard_loss)
+
+    async def _plan(
+        self, without: Sequence[str], mirror: Client | None = None, *, is_first: bool = False
+    ) -> tuple[RecoveryPlan, bytes | None, dict[str, Client]]:
+        """Return the plan, the pending record, and the nodes by address. Without a `mirror`, it waits for new drives.
+
+        The survey must be newer than the records, or the drives of a node that has just started look outdated. A drive that
+        registers between the two can cause an obstacle, so that needs a second look.
+        """
+        deadline, obstacle = monotonic() + _SETTLE_S, ""
+        while True:
+            saved, is_mirror = await fetch_saved(mirror or self._local, is_own=mirror is not None)
+            content = decode_saved(saved).content
+            surveys, silent = await self._survey_all()
+            found = [*surveys.values()]
+            for file, name in ((f, f"{s.address} {f.path}") for s in found for f in s.files):
+                for partition in self._unreadable.get(name, ()):
+                    file.logs.pop(partition, None)
+            plan = plan_recovery(content, found, silent, without, validates=is_first)
+            is_unsure = (
+                plan.is_settling
+                or plan.obstacle not in {"", obstacle}
+                or (is_mirror and not is_first)
+            )
+            if mirror is not None or not is_unsure or monotonic() >= deadline:
+                return plan, content.get(PENDING_KEY), {s.address: c for c, s in surveys.items()}
+            obstacle, is_first = plan.obstacle, False
+            await asyncio.sleep(_SETTLE_POLL_S)
+
+    async def _survey_all(self) -> tuple[dict[Client, NodeSurvey], list[str]]:
+        """Return the surveys, the local one first, and the addresses of the nodes that do not respond."""
+        local = await SURVEY.call(self._local, None)
+        responses, errors = await SURVEY.broadcast(self._peers, None)
+        for peer, error in errors.items():
+            if is_unknown_method(error):
+                raise error  # The command falls back to what older releases can do.
+            if peer.is_connected:
+                raise InvalidArgument(f"{peer.address} is running, but did not respond: {error}")
+        surveys: dict[Client, NodeSurvey] = {self._local: local}
+        surveys.update(responses.items())
+        return surveys, [peer.address for peer in errors]
+
+    async def _recover_catalog(
+        self, etcd: Recovered | None, without: Sequence[str], loss: ShardLoss | None
+    ) -> RecoveryReport:
+        restarts = None
+        while restarts is None:
+            plan, pending, clients = await _retry(partial(self._plan, without))
+            report = msgspec.structs.replace(_report(etcd, plan, pending), shard_loss=loss)
+            if plan.obstacle or not report.changes_catalog:
+                return report
+            _log.warning(
+                "catalog_recovery_started",
+                partitions=len(plan.catalog.restarts),
+                lost=report.lost_nodes,
+            )
+            await _retry(partial(self._control.put, PENDING_KEY, msgspec.json.encode(report)))
+            await _retry(partial(self._give_up_nodes, plan))
+            for address, file in plan.to_set_aside:
+                await _retry(partial(_SET_ASIDE.call, clients[address], file))
+            if not plan.to_set_aside:
+                restarts = await self._restart(plan, clients)
+        await _retry(partial(self._assign_leaders, restarts))
+        await _retry(partial(OPEN_BUCKETS.call, self._local, None))
+        if report.empty_partitions:
+            emptied = msgspec.json.encode((SystemClock().now(), report.empty_partitions))
+            await _retry(partial(self._control.put, EMPTIED_KEY, emptied))
+        await _retry(partial(self._control.delete, PENDING_KEY))
+        _log.warning("catalog_recovery_finished")
+        return report
+
+    async def _restart(
+        self, plan: RecoveryPlan, clients: Mapping[str, Client]
+    ) -> dict[PartitionId, Restart] | None:
+        """Force the planned replicas. Return those that continue the partitions, or None if a copy was unreadable."""
+        epochs: dict[ReplicaId, dict[PartitionId, Epoch]] = {}
+        for partition, (replica, epoch) in plan.catalog.restarts.items():
+            epochs.setdefault(replica, {})[partition] = epoch
+        restarts = dict(plan.catalog.restarts)
+        for name in sorted(epochs, key=lambda name: name not in plan.copies):
+            address, file = plan.files[name]
+            if name not in plan.copies:
+                await _retry(partial(FORCE.call, clients[address], {name: epochs[name]}))
+                continue
+            replica, unreadable = await _retry(
+                partial(IMPORT.call, clients[address], (file.path, epochs[name]))
+            )
+            if unreadable:
+                self._unreadable.setdefault(name, []).extend(unreadable)
+                return None
+            restarts |= {each: Restart(replica, epoch) for each, epoch in epochs[name].items()}
+        return restarts
+
+    async def _give_up_nodes(self, plan: RecoveryPlan) -> None:
+        def removed(record: NodeRecord) -> NodeRecord:
+            return msgspec.structs.replace(record, out=REMOVED)
+
+        for node in plan.expelled:
+            await self._control.put(EXPELLED + node, b"")
+        for record in plan.removed:
+            await record_node(self._control, record.node_id, removed)
+            if self._remove_etcd_member is not None:
+                await self._remove_etcd_member(record.address)
+        with suppress(PlacementError):  # Only witnesses survive. A replacement publishes the ring.
+            await open_rings(self._control, ())
+
+    async def _assign_leaders(self, restarts: Mapping[PartitionId, Restart]) -> None:
+        assignments = LeaderAssignments(self._control)
+        await assignments.load()
+        await assignments.assign(
+            {partition: each.replica for partition, each in restarts.items()},
+            above={partition: each.epoch for partition, each in restarts.items()},
+        )
+
+
+async def _shard_loss(plan: RecoveryPlan, clients: Mapping[str, Client]) -> ShardLoss | None:
+    """Have each partition counted in its most advanced catalog file."""
+    if not any(plan.lost_slots.values()):
+        return None
+    requests: dict[str, dict[str, list[PartitionId]]] = {}
+    for partition, name in plan.catalog.sources.items():
+        address, file = plan.files[name]
+        requests.setdefault(address, {}).setdefault(file.path, []).append(partition)
+    total = ShardLoss(by_node=dict.fromkeys(sorted(filter(None, plan.lost_slots.values())), 0))
+
+    async def add(address: str, files: dict[str, list[PartitionId]]) -> None:
+        try:
+            loss = await _COUNT.call(clients[address], (files, dict(plan.lost_slots)))
+        except ObjstoreError:
+            loss = ShardLoss(uncounted_partitions=sum(map(len, files.values())))
+        total.objects += loss.objects
+        total.is_estimate |= loss.is_estimate
+        total.uncounted_partitions += loss.uncounted_partitions
+        for node, count in loss.by_node.items():
+            total.by_node[node] += count
+
+    await asyncio.gather(*(add(*request) for request in requests.items()))
+    return total
+
+
+async def emptied_partitions(control: ControlStore) -> list[Problem]:
+    """Report for a week that a recovery has restarted partitions empty, because no check can find their objects."""
+    for item in await control.list(EMPTIED_KEY):
+        at, count = msgspec.json.decode(item.value, type=tuple[int, int])
+        if SystemClock().now() < at + _EMPTIED_SHOWN_MS:
+            text = (
+                f"`cluster recover` restarted {counted(count, 'metadata partition')} empty within the last 7 days. "
+                "Their objects are lost and no longer listed: restore them from a backup."
+            )
+            return [Problem(name="recovery", text=text)]
+    return []
+
+
+def _report(etcd: Recovered | None, plan: RecoveryPlan, pending: bytes | None) -> RecoveryReport:
+    """Describe the plan. The losses of a `pending` recovery are included, because its command may never have reported them."""
+    empty = len(plan.catalog.empty)
+    total = len(plan.catalog.restarts)
+    lost = {record.address for record in plan.removed}
+    copies = {
+        str(each.replica) for each in plan.catalog.restarts.values() if each.replica in plan.copies
+    }
+    if pending is not None:
+        earlier = msgspec.json.decode(pending, type=RecoveryReport)
+        empty = max(empty, earlier.empty_partitions)
+        total = max(total, earlier.empty_partitions + earlier.forced_partitions)
+        lost.update(earlier.lost_nodes)
+        copies.update(earlier.copies)
+    return RecoveryReport(
+        **msgspec.structs.asdict(etcd or Recovered(source="", items=0, not_heard=())),
+        rebuilds_etcd=etcd is not None,
+        forced_partitions=total - empty,
+        empty_partitions=empty,
+        lost_nodes=tuple(sorted(lost)),
+        obstacle=plan.obstacle,
+        copies=tuple(sorted(copies)),
+    )
+
+
+async def _retry(step: Callable[[], Awaitable[T]]) -> T:
+    """Repeat an idempotent step until it succeeds. Raises `Unavailable`, which the command reports as an unfinished change."""
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _STEP_S
+    while True:
+        try:
+            return await step()
+        except ObjstoreError as error:
+            if clock() >= deadline:
+                raise Unavailable(f"the recovery is incomplete: {error}") from error
+            await asyncio.sleep(_RETRY_S)
