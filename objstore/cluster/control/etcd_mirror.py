@@ -37,7 +37,13 @@ from objstore.cluster.control.lineage import (
 )
 from objstore.cluster.control.mirror_files import MirrorFiles
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
-from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
+from objstore.cluster.control.problems import (
+    BEHIND,
+    ROLLED_BACK,
+    UNCONFIRMED,
+    explained,
+    public_error,
+)
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import (
     CLUSTER_KEY,
@@ -86,7 +92,10 @@ class EtcdMirror:
         *,
         jitter: random.Random,
         on_fatal: Callable[[Exception], None],
+        is_rebuilt_if_lost: Callable[[], bool] = bool,
     ) -> None:
+        """`is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
+        self.is_rebuilt_if_lost: Final = is_rebuilt_if_lost
         self._source = source
         self._jitter = jitter
         self._on_fatal = on_fatal
@@ -114,15 +123,10 @@ class EtcdMirror:
         self.problem: Unavailable | None = None
         """Why the last attempt to connect to etcd failed."""
         self.is_etcd_full = False
-        self.is_rebuilt_if_lost = False
-        """Whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
         self._failing_since_s = inf
-        self.finds_etcd_empty = False
-        """Whether the last etcd that responded lacked this cluster's ID."""
+        self._fence = 0
         self.find_relay: Callable[[], Relay | None] = lambda: None
         """A callback that finds a peer which can reach etcd. It returns a function that sends requests via that peer, or None."""
-        self.on_wrong_etcd: Callable[[], None] = lambda: None
-        """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
             self._position = self.files.position()
             self._last_write = max(self.files.sessions().values(), default=0)
@@ -155,11 +159,21 @@ class EtcdMirror:
         """The position that another node's mirror of etcd must reach to include every change in this mirror."""
         return self._position._replace(revision=min(self._position.revision, self._last_write))
 
-    async def reach(self, position: Position) -> None:
-        """Wait until this mirror of etcd is at or beyond `position`. Raises `Unavailable` after `CATCH_UP_S`.
+    @property
+    def fence(self) -> int:
+        """The number of the newest rebuild that this node knows of. The mirror takes no change of an earlier etcd."""
+        return max(self._fence, self._position.recoveries)
 
-        Positions are ordered by their counts of etcd recoveries and repairs, and then by etcd revision.
-        """
+    @property
+    def awaits_rebuild(self) -> bool:
+        return self._fence > self._position.recoveries
+
+    def raise_fence(self, recoveries: int) -> None:
+        self._fence = max(self._fence, recoveries)
+        self.reconnect()
+
+    async def reach(self, position: Position) -> None:
+        """Wait until this mirror is at or beyond `position`, by `Position.order`. Raises `Unavailable` after `CATCH_UP_S`."""
         await self._until(lambda: self._position.order >= position.order)
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
@@ -181,10 +195,7 @@ class EtcdMirror:
             raise public_error(BEHIND)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Register a callback that tells caches when the mirror has changed.
-
-        `publish` is called with the cache invalidation number (`generation`), immediately and whenever that number changes.
-        """
+        """Call `publish` with the cache invalidation number (`generation`), now and whenever that number changes."""
         self._publish = publish
         self._set_state(self._state)
 
@@ -213,6 +224,7 @@ class EtcdMirror:
     def reconnect(self) -> None:
         """Reconnect to etcd now, and check again that etcd has not lost any change that the local mirror has."""
         self._detach()
+        self._source.forget_servers()
         self._retry_now.set()
 
     # --- ControlStore
@@ -239,10 +251,7 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write an item to etcd. Return the new revision, or None if a condition failed.
-
-        `while_held` names another item, such as a lock, and the revision that this other item must still have.
-        """
+        """Return the new revision, or None if a condition failed. `while_held` is one on another item, such as a lock."""
         item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
         return None if item is None else item.revision
 
@@ -257,10 +266,7 @@ class EtcdMirror:
         return await self._call(call) is not None
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """Yield the changes under a key prefix that follow `after_revision`, as they reach the local mirror of etcd.
-
-        Raises `HistoryForgotten` if the mirror cannot supply them without a gap, for example after it was reloaded.
-        """
+        """Yield the later changes as they reach the mirror. Raises `HistoryForgotten` for a gap, as after a reload."""
         revision, reloads = after_revision, self._reloads
         while True:
             changed = self._changed  # Taken first, so that a change during the read sets it.
@@ -277,10 +283,12 @@ class EtcdMirror:
 
     async def _call(self, call: EtcdCall) -> Item | None:
         """While the nodes may be rebuilding etcd, repeat a read, or a write that has not been sent."""
-        clock = asyncio.get_running_loop().time
+        clock, recoveries = asyncio.get_running_loop().time, self._position.recoveries
         while True:
             if self.problem is None or self.find_relay() is None:
                 await self._await_connection()
+            if call.names_revision and recoveries != self._position.recoveries:
+                return None  # A rebuild has renumbered the revisions, so the condition could hold by chance.
             relay = self.find_relay() if self._link is Link.DETACHED else None
             is_repeatable = call.operation == "get" or not (relay or self.is_following)
             try:
@@ -288,7 +296,7 @@ class EtcdMirror:
             except Unavailable:
                 self._failing_since_s = min(self._failing_since_s, clock())
                 is_early = clock() < self._failing_since_s + REBUILD_S
-                if not (is_repeatable and is_early and self.is_rebuilt_if_lost):
+                if not (is_repeatable and is_early and self.is_rebuilt_if_lost()):
                     raise
                 await asyncio.sleep(RETRY_MIN_S * 3)
             else:
@@ -296,10 +304,16 @@ class EtcdMirror:
                 return item
 
     async def _relay(self, relay: Relay, call: EtcdCall) -> Item | None:
+        recoveries = self._position.recoveries
         item = await relay(call)
         if item is not None and call.operation != "get":
-            await self._until(lambda: self._applied >= item.revision)
+            await self._await_write(recoveries, item.revision)
         return item
+
+    async def _await_write(self, recoveries: int, revision: int) -> None:
+        await self._until(lambda: self._applied >= revision or self.fence != recoveries)
+        if self.fence != recoveries:
+            raise public_error(UNCONFIRMED)
 
     async def execute(self, call: EtcdCall) -> Item | None:
         """Run a get, put or delete directly on etcd.
@@ -314,11 +328,12 @@ class EtcdMirror:
         try:
             if call.operation == "get":
                 return await self._source.get(call.key)
+            recoveries = self._position.recoveries
             revision = await self._write(call)
             if not revision:
                 await self._await_current(call.key)
                 return None
-            await self._until(lambda: self._applied >= revision)
+            await self._await_write(recoveries, revision)
         except HistoryForgotten as error:
             self.reconnect()
             raise public_error(ROLLED_BACK) from error
@@ -389,10 +404,7 @@ class EtcdMirror:
         return self.files.dump()
 
     def cursor(self) -> Cursor:
-        """Return how far this mirror of etcd has advanced, so that a peer can send the changes that the mirror lacks.
-
-        If the last write to the mirror's file failed, return an empty cursor, which makes the peer send all of its items.
-        """
+        """Return how far this mirror has advanced. After a failed write the cursor is empty, so a peer sends all items."""
         if self.files.has_failed:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self.files.sessions()))
@@ -412,10 +424,7 @@ class EtcdMirror:
         )
 
     async def updates_after(self, cursor: Cursor) -> Update:
-        """Return the changes that a peer's mirror of etcd lacks, given the peer's position `cursor`.
-
-        If this mirror's change history cannot supply those changes, return all items instead.
-        """
+        """Return the changes that a peer at `cursor` lacks, or all items if the change history cannot supply them."""
         async with self._writing:
             after = Position.of(cursor.position).revision
             if self.shares_history(cursor) and after <= self._position.revision:
@@ -433,6 +442,8 @@ class EtcdMirror:
         async with self._writing:
             if self.files.has_failed and not self.files.is_full:
                 raise Unavailable("the mirror's drive has failed")
+            if self.awaits_rebuild:
+                raise Unavailable("this node waits for the rebuilt etcd")
             if update.items is None:
                 if Position.of(cursor.position).generation != self._position.generation:
                     raise Unavailable("the mirror was replaced during the request")
@@ -461,10 +472,7 @@ class EtcdMirror:
     # --- following etcd
 
     async def follow(self) -> None:
-        """Keep the mirror in sync with etcd until cancelled.
-
-        If the mirror's drive fails, or etcd turns out to belong to another cluster, call `on_fatal` and return.
-        """
+        """Follow etcd until cancelled. If the drive fails or etcd belongs to another cluster, call `on_fatal` and return."""
         while True:
             try:
                 if await self._connect():
@@ -480,10 +488,7 @@ class EtcdMirror:
             await wait_for_event(self._retry_now, (delay_s - RETRY_MIN_S) * self._jitter.random())
 
     async def _connect(self) -> bool:
-        """Connect to etcd and copy its items into the mirror.
-
-        Return False, without copying, if etcd lacks a change that the mirror has, as it does after a rollback.
-        """
+        """Copy the items of etcd into the mirror. Return False instead if etcd lacks a change that the mirror has."""
         self._retry_now.clear()
         try:
             await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.
@@ -501,6 +506,8 @@ class EtcdMirror:
             if self.problem is None:
                 _log.warning("control_store_away", cause=str(error), step=explained(error).message)
             self.problem = error
+            if self.fence:
+                self._source.forget_servers()  # A member of a replaced etcd may have responded first.
             raise
         finally:
             attempted, self._attempted = self._attempted, asyncio.Event()
@@ -509,8 +516,7 @@ class EtcdMirror:
         return True
 
     def _check_identity(self, known: ControlDump, found: ControlDump) -> None:
-        self.finds_etcd_empty = bool(known.cluster) and not found.cluster
-        if self.finds_etcd_empty:
+        if known.cluster and not found.cluster:
             raise ControlStoreUnfit(
                 "it has lost this cluster's data: run `objstore-node cluster recover`",
                 own=known.cluster,
@@ -521,8 +527,7 @@ class EtcdMirror:
                 own=known.cluster,
                 found=found.cluster,
             )
-        if known.has_history and found.recoveries < known.recoveries:
-            self.on_wrong_etcd()
+        if found.recoveries < self.fence:
             raise ControlStoreUnfit(
                 "it has data from before the last recovery: stop its members, or move its data aside and run "
                 "`objstore-node cluster recover`"
@@ -561,10 +566,7 @@ class EtcdMirror:
                 self._watching.reschedule(0)
 
     def _is_fatal(self, error: Unavailable) -> bool:
-        """Return whether the node must stop, because the mirror's drive has failed or etcd belongs to another cluster.
-
-        Running out of disk space is not fatal, because the next connection to etcd rewrites the whole mirror.
-        """
+        """A full drive is not fatal, because the next connection to etcd rewrites the whole mirror."""
         has_failed = self.files.has_failed and not self.files.is_full
         return has_failed or isinstance(error, OtherCluster)
 

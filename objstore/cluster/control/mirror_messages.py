@@ -76,3 +76,8 @@ class EtcdCall(msgspec.Struct, frozen=True):
     value: bytes = b""
     expected_revision: int | None = None
     while_held: Precondition | None = None
+
+    @property
+    def names_revision(self) -> bool:
+        """Whether a condition holds only in the etcd from which the caller has read it."""
+        return bool(self.expected_revision or self.while_held)

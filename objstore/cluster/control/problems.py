@@ -18,6 +18,7 @@ __all__ = [
     "NO_LEASE",
     "NO_MAJORITY",
     "ROLLED_BACK",
+    "UNCONFIRMED",
     "explained",
     "public_error",
 ]
@@ -44,6 +45,9 @@ FULL_REMEDY_MANAGED: Final = (
 ROLLED_BACK: Final = (
     "etcd was rolled back to an older state, and this node has changes that it lacks; buckets, users and keys cannot be changed "
     "here until they are written back, which is automatic: if this persists, run `objstore-node cluster resolve`"
+)
+UNCONFIRMED: Final = (
+    "too few nodes have confirmed the change, so it may or may not last: repeat the request"
 )
 BEHIND: Final = (
     "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "

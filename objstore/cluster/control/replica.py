@@ -15,11 +15,13 @@ from typing import Final
 import apsw
 import msgspec
 
+from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.reader import DUMP_KEY
 from objstore.cluster.control.store import Change, Item
 from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large, prune_point
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.sqlite.ballast import SUFFIX
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
@@ -73,6 +75,7 @@ class ControlReplica:
 
     def __init__(self, name: str, path: Path) -> None:
         self.name = name
+        self._path = path
         self.failure: Exception | None = None
         self._pending = 0
         self._writer = ControlWriter(path, history_count=HISTORY_COUNT)
@@ -114,16 +117,33 @@ class ControlReplica:
         await self._run(lambda: self._writer.replace(items, changes))
 
     def load_dump(self, items: Mapping[str, Item], revision: int) -> asyncio.Future[None]:
-        """Overwrite the replica with `items` and drop its change history. Do nothing if it already holds exactly those items."""
+        """Overwrite the replica with `items` and drop its change history. Do nothing if it already holds exactly those items.
+
+        Content of another etcd, or of a later revision, may have changes that `items` lack. It is first copied to `overruled/`.
+        """
 
         def install() -> None:
             with suppress(CorruptRecord):
-                if 0 < self._writer.revision() <= revision and self._writer.items() == items:
+                old = ControlDump(self._writer.revision(), self._writer.items())
+                if 0 < old.revision <= revision and old.items == items:
                     return
+                is_other = old.recoveries != ControlDump(revision, items).recoveries
+                if old.has_history and (is_other or old.revision > revision):
+                    self._set_aside(old)
             self._writer.replace(items, [Change(DUMP_KEY, None, revision)])
 
         self.failure = None
         return self._run(install)
+
+    def _set_aside(self, old: ControlDump) -> None:
+        path = self._path.with_name("overruled") / f"control-{old.recoveries}-{old.revision}.sqlite"
+        path.parent.mkdir(0o700, exist_ok=True)
+        copy = ControlWriter(path, history_count=1)
+        try:
+            copy.transact(lambda: copy.replace(old.items, [Change(DUMP_KEY, None, old.revision)]))
+        finally:
+            copy.close(checkpoint=True)
+            Path(f"{path}{SUFFIX}").unlink(missing_ok=True)
 
     def close(self) -> None:
         """Close the file. If a write is pending, return at once because it may hang; the writer thread closes the file later."""

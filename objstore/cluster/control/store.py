@@ -150,6 +150,10 @@ def check_value(value: bytes) -> None:
 class ControlSource(Protocol):
     """The interface through which a mirror reads and writes etcd. `EtcdControlStore` implements it."""
 
+    def forget_servers(self) -> None:
+        """Accept the next etcd cluster that responds."""
+        ...
+
     async def dump(self) -> tuple[int, Sequence[Item]]:
         """Return the current revision and all items at that revision."""
         ...

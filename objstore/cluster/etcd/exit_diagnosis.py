@@ -39,9 +39,8 @@ _HOST_ERRORS: Final = (
     "invalid downgrade",
     "cannot be downgraded",
     "flag provided but not defined",
-    "permanently removed",
 )
-"""Errors to look for in etcd's log. They show that the machine, the etcd version or a removal, not damaged data, stopped etcd."""
+"""Errors to look for in etcd's log. They show that the machine or the etcd version, not damaged data, stopped etcd."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
@@ -58,10 +57,13 @@ class ExitDiagnosis:
     def __init__(self) -> None:
         self._last: deque[str] = deque(maxlen=_LINES_MAX)
         self._fatal = ""
+        self.is_removed = False
+        """Whether the other members have rejected this one, because its ID was removed from their list."""
 
     def feed(self, line: bytes) -> None:
         text = line.decode("utf-8", "replace")
         self._last.append(text)
+        self.is_removed |= "permanently removed" in text
         try:
             entry = msgspec.json.decode(text, type=_Line)
         except msgspec.DecodeError:
@@ -78,7 +80,11 @@ class ExitDiagnosis:
 
     def is_external(self, exit_code: int | None) -> bool:
         """Return whether etcd exited for a reason other than its data: it was killed, or the machine ran out of a resource."""
-        return exit_code in _KILLED or any(text in self.cause for text in _HOST_ERRORS)
+        return (
+            self.is_removed
+            or exit_code in _KILLED
+            or any(text in self.cause for text in _HOST_ERRORS)
+        )
 
 
 class FailedStarts:

@@ -95,7 +95,7 @@ class MemberReport:
     has_drive: bool = False
     """Whether the node could start a new etcd now. Releases up to 0.3.0 send neither this nor the following field."""
     settled: tuple[str, ...] = ()
-    """The offline nodes whose changes this node's mirror is known to have (`objstore.membership.control.auto_rebuild`)."""
+    """The offline nodes whose changes this node's mirror is known to have. Only release 0.4.0 sends and uses them."""
 
 
 class StartAction(Enum):

@@ -82,7 +82,7 @@ _POSTPONED_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.etcd")
 
-_LOST: Final = "most etcd members have lost their data: run `objstore-node cluster recover`"
+_LOST: Final = "most etcd members have lost their data: mount their drives, or else run `objstore-node cluster recover`"
 _VOTER_OFFLINE: Final = (
     "etcd before 3.5.30 adds no member while another is offline: start or remove the offline nodes"
 )
@@ -124,6 +124,10 @@ class KnownCluster(Protocol):
 
     async def recoveries(self) -> int:
         """Return how many times `cluster recover` has replaced the cluster's etcd."""
+        ...
+
+    def fence(self) -> int:
+        """Return the number of the newest rebuild that has begun. No member of an earlier etcd may run."""
         ...
 
 
@@ -178,7 +182,7 @@ class LocalMember:
         return MemberReport(
             MemberState.FOUNDING if self._files.is_bootstrapping else standing,
             initial_cluster_option(self._nodes),
-            self._files.recoveries(),
+            self._files.generation() or 0,
             is_serving=self.serving.is_set(),
             has_program=not self.problem,
             version=self._program.version,
@@ -235,9 +239,9 @@ class LocalMember:
             return await self._first_start()
         known = files.generation()
         if known is None:
-            known = max(files.recoveries(), await self._cluster.recoveries())
+            known = await self._cluster.recoveries()
         self._generation, reports = known, await self._reports()
-        if files.has_data() and await self._is_obsolete(reports):
+        if await self._is_obsolete(reports):
             self._warn("etcd_was_removed", str(self._own))
             files.set_aside()
             return await self._first_start()
@@ -275,8 +279,7 @@ class LocalMember:
 
     async def _reports(self) -> Reports:
         others = [node for node in self._nodes if node != self._own]
-        recoveries = max(self._files.recoveries(), await self._cluster.recoveries())
-        own = replace(self.part, recoveries=recoveries)
+        own = replace(self.part, recoveries=await self._cluster.recoveries())
         return {self._own: own, **await self._cluster.parts(others)}
 
     async def _has_program(self) -> bool:
@@ -331,8 +334,11 @@ class LocalMember:
 
     async def _is_obsolete(self, reports: Reports) -> bool:
         """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
-        if max(part.recoveries for part in reports.values()) > self._generation:
+        newest = max(self._cluster.fence(), *(part.recoveries for part in reports.values()))
+        if newest > self._generation:
             return True
+        if not self._files.has_data():
+            return False
         return (self._has_exited or self._files.is_joining) and not await self._is_listed()
 
     async def _is_listed(self) -> bool:
@@ -375,7 +381,7 @@ class LocalMember:
                 return None
             self._is_joining = True
             await remove_abandoned_learners(client, self._cluster.parts)
-            return self._files.begin_joining(await add_learner(client, self._own))
+            return self._files.begin_joining(await add_learner(client, self._own), self._generation)
 
     async def _finish_join(self) -> bool:
         """Wait until the learner has caught up, and promote it. Return False if it must be removed instead."""
@@ -447,7 +453,7 @@ class LocalMember:
 
         async def watch_generation() -> None:
             """The other nodes may have rebuilt etcd while this one was paused or cut off."""
-            while await self._cluster.recoveries() <= self._generation:  # noqa: ASYNC110 - a cheap read
+            while self._cluster.fence() <= self._generation:  # noqa: ASYNC110 - a cheap read
                 await asyncio.sleep(_CHECK_S)
             kill()
 
@@ -478,6 +484,10 @@ class LocalMember:
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
         self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
+        if diagnosis.is_removed and not self._is_joining:
+            # The member list cannot show this if a member on other volumes has taken the same address.
+            self._warn("etcd_was_removed", str(self._own))
+            self._files.set_aside()
         if problem or self._is_joining:
             self.problem = problem or "etcd exits when it joins: see `etcd_ended` in the log"
 

@@ -4,8 +4,9 @@
     founding    the initial members; exists from the start of a bootstrap until the member has served its first quorum read
     joining     like `founding`, when joining an existing cluster
     address     the peer URL under which other members know this one; absent until the member has served a quorum read
-    recoveries  how many times `cluster recover` had replaced etcd when it last ran on this member; absent if it never did
-    lost/       the data that was last set aside, by a recovery or because it was damaged; only one copy is kept
+    recoveries  the number of the last rebuild in which the node took part; it never runs a member of an earlier etcd again
+    lost/       the data that was last set aside, by a rebuild or because it was damaged
+    lost-N/     the last such data of the etcd after N rebuilds, once data of another etcd has taken its place
 
 All operations block.
 """
@@ -16,16 +17,30 @@ import os
 from contextlib import suppress
 from pathlib import Path
 from shutil import rmtree
+from typing import Final
 
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.sqlite.file import sync_directory
 
-__all__ = ["MemberFiles", "has_member_data"]
+__all__ = ["MemberFiles", "has_member_data", "read_fence", "write_fence"]
+
+_TOKEN: Final = "\nobjstore-"  # noqa: S105 - part of the name of an etcd cluster
 
 
 def has_member_data(directory: Path) -> bool:
     """Return whether a member's directory has an etcd WAL."""
     return any((directory / "data" / "member" / "wal").glob("*.wal"))
+
+
+def read_fence(directory: Path) -> int:
+    """Return the number in `recoveries`, or 0."""
+    with suppress(OSError):
+        return _number(directory / "recoveries") or 0
+    return 0
+
+
+def write_fence(directory: Path, recoveries: int) -> None:
+    _write(directory / "recoveries", str(recoveries))
 
 
 class MemberFiles:
@@ -39,7 +54,6 @@ class MemberFiles:
         self._bootstrap = directory / "founding"
         self._joining = directory / "joining"
         self._address = directory / "address"
-        self._recoveries = directory / "recoveries"
         self._generation = self.data / "objstore-generation"
 
     @property
@@ -57,23 +71,15 @@ class MemberFiles:
         """Whether the member has served a quorum read since it bootstrapped or joined."""
         return not (self._bootstrap.exists() or self._joining.exists())
 
-    def recoveries(self) -> int:
-        """Return how many times `cluster recover` has replaced etcd, according to a file in this member's directory.
-
-        The node's local mirror of etcd also stores this count, but the mirror's value can be older than the file's.
-        """
-        with suppress(FileNotFoundError, ValueError):
-            return int(self._recoveries.read_text(encoding="ascii"))
-        return 0
-
     def has_data(self) -> bool:
         return has_member_data(self.directory)
 
     def generation(self) -> int | None:
         """Return the number of recoveries before the etcd that the data belongs to, or None if that is not recorded."""
-        with suppress(FileNotFoundError, ValueError):
-            return int(self._generation.read_text(encoding="ascii"))
-        return None
+        for marker in (self._bootstrap, self._joining):
+            with suppress(FileNotFoundError, ValueError):
+                return int(marker.read_text(encoding="ascii").partition(_TOKEN)[2])
+        return 0 if self.is_bootstrapping else _number(self._generation)
 
     def can_serve(self) -> bool:
         """Return whether the etcd member has data and still has the address under which the other members know it.
@@ -91,7 +97,7 @@ class MemberFiles:
     def begin_bootstrap(self, members: str) -> list[str]:
         """Record that the member bootstraps a new etcd cluster, and return its command-line options."""
         self._create()
-        self._write(self._bootstrap, members)
+        _write(self._bootstrap, members)
         return self.bootstrap_options()
 
     def bootstrap_options(self) -> list[str]:
@@ -100,36 +106,35 @@ class MemberFiles:
         options = [f"--initial-cluster={members}", "--initial-cluster-state=new"]
         return [*options, f"--initial-cluster-token={token}"] if token else options
 
-    def begin_joining(self, members: str) -> list[str]:
+    def begin_joining(self, members: str, generation: int = 0) -> list[str]:
         """Set any old data aside and record that the member joins an existing cluster. Return its command-line options."""
         self.set_aside()
-        self._write(self._joining, members)
+        _write(self._joining, f"{members}{_TOKEN}{generation}")
         return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
 
     def record_served(self, generation: int = 0) -> None:
         """Record that the bootstrap or join has finished, and the peer URL that the other members now know."""
         with suppress(OSError):
-            if self.generation() is None:
-                self._write(self._generation, str(generation))
+            if _number(self._generation) is None:
+                _write(self._generation, str(generation))
         self._remove_markers()
         if not self._address.exists() or self.address() != self._own.member_url:
-            aside = self._address.with_suffix(".new")
             # On a full drive the member still serves, and records its address at the next start.
             with suppress(OSError):
-                self._write(aside, self._own.member_url)
-                aside.replace(self._address)
+                _write(self._address, self._own.member_url)
 
     def set_aside(self) -> None:
-        """Move etcd's data directory to `lost/`, where an operator can inspect it. This replaces an earlier `lost/`.
+        """Move etcd's data directory to `lost/`, where an operator can inspect it.
 
-        Exception: data from an unfinished bootstrap never replaces an earlier `lost/`, and that of a learner is always deleted.
+        It replaces earlier data only of the same etcd. The data of a learner or of an unfinished bootstrap replaces nothing.
         """
-        if self.is_joining and self.data.exists():
-            rmtree(self.data)
         if self.data.exists():
-            if self.lost.exists():
-                rmtree(self.lost if self.has_served else self.data)
-            with suppress(FileNotFoundError):
+            if self.is_joining or (self.lost.exists() and not self.has_served):
+                rmtree(self.data)
+            else:
+                self._vacate_lost()
+                for unused in self.data.glob("member/wal/*.tmp"):  # etcd preallocates 64 MB.
+                    unused.unlink()
                 self.data.rename(self.lost)
         self._address.unlink(missing_ok=True)
         self._remove_markers()
@@ -142,8 +147,8 @@ class MemberFiles:
         """
         self._create()
         self.set_aside()
-        self._write(self._recoveries, str(recoveries))
-        self._write(self._bootstrap, f"{self._own}={self._own.member_url}\nobjstore-{recoveries}")
+        write_fence(self.directory, recoveries)
+        _write(self._bootstrap, f"{self._own}={self._own.member_url}{_TOKEN}{recoveries}")
 
     def _create(self) -> None:
         self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -153,10 +158,28 @@ class MemberFiles:
         self._bootstrap.unlink(missing_ok=True)
         self._joining.unlink(missing_ok=True)
 
-    def _write(self, marker: Path, text: str) -> None:
-        """Write and fsync a marker file, so that an interrupted etcd bootstrap or join resumes after a crash."""
-        with marker.open("w", encoding="ascii") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        sync_directory(self.directory)
+    def _vacate_lost(self) -> None:
+        earlier = _number(self.lost / self._generation.name) or 0
+        kept = self.directory / f"lost-{earlier}"
+        with suppress(FileNotFoundError):
+            if earlier == (self.generation() or 0) or kept.exists():
+                rmtree(self.lost)
+            else:
+                self.lost.rename(kept)
+
+
+def _number(path: Path) -> int | None:
+    with suppress(FileNotFoundError, ValueError):
+        return int(path.read_text(encoding="ascii"))
+    return None
+
+
+def _write(marker: Path, text: str) -> None:
+    """Replace a marker file atomically and durably."""
+    staged = marker.with_suffix(".new")
+    with staged.open("w", encoding="ascii") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    staged.replace(marker)
+    sync_directory(marker.parent)

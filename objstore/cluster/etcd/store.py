@@ -25,6 +25,7 @@ from typing import Any, Final, Self
 
 from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
 from objstore.cluster.etcd.client import EtcdClient, WatchStream
+from objstore.cluster.etcd.membership import member_nodes
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.model.errors import HistoryForgotten, Unavailable, check
@@ -64,6 +65,10 @@ class EtcdControlStore:
     def forget_servers(self) -> None:
         """Accept the next etcd cluster that responds, whatever its ID. Call this after a recovery has replaced etcd."""
         self._client.forget_servers()
+
+    async def voters(self) -> tuple[str, ...]:
+        """Return the nodes whose managed members vote. The list is current if it follows a read."""
+        return tuple(map(str, await member_nodes(self._client)))
 
     # --- ControlStore
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -37,6 +38,8 @@ class LivenessMonitor:
         self._clock = clock
         self._detector = FailureDetector(settings)
         self._wakeup = asyncio.Event()
+        self.heartbeats: Counter[str] = Counter()
+        """How often each node has responded since this process started."""
         self.on_change: Callable[[Transition], None] = lambda _transition: None
         """Called for every change in a peer's health."""
 
@@ -51,6 +54,7 @@ class LivenessMonitor:
 
     def record_heartbeat(self, node: NodeId, round_trip_ms: float | None = None) -> None:
         """Record a response from a node as a heartbeat."""
+        self.heartbeats[node] += 1
         for transition in self._detector.heartbeat(node, self._now(), round_trip_ms):
             self._report(transition)
 

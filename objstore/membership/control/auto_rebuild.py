@@ -1,109 +1,135 @@
 """The automatic rebuild of etcd, after failed drives have taken the majority of its members.
 
-With drive tolerance 2, a cluster must keep working without any two drives, but three or four nodes have only three members. The
-nodes therefore run the first step of `cluster recover` themselves (`recovery`), if that cannot lose an acknowledged change:
-
-* A change is acknowledged only when the writer's mirror has it. So every node must respond, and the newest mirror has everything.
-* A node may be silent only if it is *settled*: another node has followed a working etcd since it went offline.
-* The silent nodes are too few to form a quorum of the old etcd, and the others set their data aside before the new one starts.
+With drive tolerance 2, a cluster must keep working without any two drives, but three or four nodes have only three members. So
+each node collects evidence while etcd is down, `rebuild_rules.decide` judges it, and the chosen node runs `rebuild`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Collection, Mapping
 from contextlib import suppress
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 import apsw
 import structlog
 
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY
-from objstore.cluster.etcd.initial_members import MemberReport
 from objstore.cluster.etcd.store import EtcdControlStore
-from objstore.cluster.nodes import list_nodes
+from objstore.cluster.failure_detector import Health
+from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.rings import DATA_RINGS, newest_ring
 from objstore.cluster.tolerance import read_drive_tolerance
-from objstore.membership.control.directory import ControlDirectory
 from objstore.membership.control.etcd_node import PART, EtcdNode
 from objstore.membership.control.rebuild import Recovery
+from objstore.membership.control.rebuild_rules import EtcdView, Evidence, decide
 from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.model.plural import counted
 from objstore.rpc.method import Method
+from objstore.rpc.router import is_unknown_method
 from objstore.tasks import until_tick
 
-__all__ = ["EtcdRebuild", "is_rebuild_due"]
+__all__ = ["AutoRebuild", "RebuildSetting"]
 
 REBUILD: Final = Method[None, None]("control.rebuild", 900.0)
 """Makes the called node rebuild etcd, if it finds that necessary and safe."""
+_EVIDENCE: Final = Method[None, Evidence]("control.evidence", 2.0)
 _CHECK_S: Final = 0.5
 _ALERT_S: Final = 60.0
 """How long a node keeps checking etcd after its member has lost its drive, although its mirror seems connected."""
-_SETTLE_S: Final = 3.0
 _PROBE_S: Final = 1.0
 _RETRY_S: Final = 2.0
+_WAITS: Final = (
+    "etcd has lost its majority, and is not rebuilt without {}, whose drives may have newer changes: "
+    "start the nodes that are offline or have empty directories with their original drives. "
+    "Only if those drives are permanently lost, run `objstore-node cluster recover`"
+)
 
 _log = structlog.get_logger("objstore.cluster")
 
 
-def is_rebuild_due(
-    reports: Mapping[str, MemberReport],
-    silent: Collection[str],
-    members: Collection[str] | None,
-    members_count: int,
-) -> bool:
-    """Return whether etcd has lost its quorum with its data, and can be rebuilt without a loss. Pure.
+class RebuildSetting:
+    """Whether the nodes rebuild etcd by themselves. They do once the data ring has drive tolerance 2."""
 
-    `silent` are the nodes without a report that an operator has not taken out. `members` is None if no member can list them.
-    """
-    if members is None:
-        if any(part.is_serving for part in reports.values()):
-            return False  # That member is only slow. It may be the only voter, as after a rebuild.
-        holders = [node for node, part in reports.items() if part.has_data and not part.is_joining]
-    else:
-        holders = [node for node in members if node in reports and reports[node].has_data]
-    unreached = len(silent) if members is None else len(set(members).difference(reports))
-    settled = {node for part in reports.values() for node in part.settled}
-    return (
-        2 * len(holders) <= members_count
-        and 2 * unreached < members_count
-        and settled.issuperset(silent)
-        and len(silent) < len(reports)
-    )
+    def __init__(self) -> None:
+        self._is_on = False
+        self._revision = sys.maxsize
+
+    def is_on(self) -> bool:
+        return self._is_on
+
+    async def refresh(self, control: EtcdMirror) -> None:
+        with suppress(ObjstoreError, apsw.Error):  # The mirror's drive may just have failed.
+            if await read_drive_tolerance(control) == 1:
+                self._is_on = False
+            elif not self._is_on:
+                checked, self._revision = self._revision, await control.revision()
+                is_renumbered = checked > self._revision
+                if is_renumbered or control.last_change(DATA_RINGS, after_revision=checked):
+                    ring = await newest_ring(control, DATA_RINGS)
+                    self._is_on = ring is not None and ring.drive_tolerance > 1
 
 
-class EtcdRebuild:
-    """Watches for a lost etcd on one node, and has the first node with a working drive rebuild it."""
+class _Settled(NamedTuple):
+    """The last time that the mirror reached the revision of etcd while nodes were offline."""
+
+    heartbeats: dict[str, int]
+    """For each of those nodes, how often it had responded. The proof ends when it responds again."""
+    recoveries: int = 0
+    voters: tuple[str, ...] = ()
+
+
+class AutoRebuild:
+    """Watches for a lost etcd on one node. Keep `run` and `settle` running."""
 
     def __init__(
         self,
         node: EtcdNode,
-        home: ControlDirectory,
         source: EtcdControlStore,
         peers: Peers,
         recovery: Recovery,
+        setting: RebuildSetting,
     ) -> None:
         self._node = node
-        self._home = home
+        self._control = node.control
         self._source = source
         self._peers = peers
         self._recovery = recovery
-        self._revision = sys.maxsize
+        self._setting = setting
+        self._settled = _Settled({})
+        self._needed: list[str] = []
         self._last_error = ""
-        peers.router.register(REBUILD, self._serve)
+        peers.router.register(REBUILD, lambda _: self._check(is_asked=True))
+        peers.router.register(_EVIDENCE, lambda _: self._evidence())
+
+    def notice(self) -> str:
+        """Return what a lost etcd waits for. The text is served without authentication, so only the log names the nodes."""
+        is_waiting = self._needed and not self._control.is_following
+        return _WAITS.format(counted(len(self._needed), "node")) if is_waiting else ""
+
+    async def is_possible(self) -> bool:
+        """Return whether the nodes would rebuild etcd if its members lost their drives now."""
+        if not self._setting.is_on():
+            return False
+        reports = await self._collect()
+        return not decide(reports, await self._view(reports, None)).needed
 
     async def run(self) -> None:
         """Check until cancelled."""
-        home = self._home
         while True:
             await asyncio.sleep(until_tick(_CHECK_S))
-            is_alert = not home.control.is_following or monotonic() < home.moved_at_s + _ALERT_S
-            if not (await self._is_enabled() and is_alert) or self._recovery.is_claimed:
-                continue
+            await self._setting.refresh(self._control)
+            has_moved = monotonic() < self._node.home.moved_at_s + _ALERT_S
             try:
-                await self._start(await self._assess())
+                if has_moved or not self._control.is_following:
+                    await self._check()
+                else:
+                    self._needed = []
             except (ObjstoreError, apsw.Error) as error:
                 if self._last_error != str(error):
                     self._last_error = str(error)
@@ -111,73 +137,99 @@ class EtcdRebuild:
                 await asyncio.sleep(_RETRY_S)
 
     async def settle(self) -> None:
-        """Keep `EtcdNode.settled` up to date, until cancelled."""
-        node, before = self._node, set[str]()
+        """Prove that the mirror has the last changes of the offline nodes, until cancelled."""
+        control, watch = self._control, self._peers.watch
         while True:
-            await asyncio.sleep(until_tick(_SETTLE_S))
-            down = node.offline_peers()
-            node.settled &= down
-            if down <= node.settled or not self._home.control.is_rebuilt_if_lost:
+            await asyncio.sleep(until_tick(_CHECK_S))
+            if not (
+                self._setting.is_on() and control.is_following and (offline := self._offline())
+            ):
                 continue
-            # Between two successful reads, the mirror has had time to get the last changes of these nodes.
-            works = self._home.control.is_following and await self._serves()
-            node.settled |= before & down if works else set()
-            before = down if works else set()
+            heartbeats, before = {n: watch.heartbeats[n] for n in offline}, control.position
+            with suppress(Unavailable):
+                revision, voters = await self._source.revision(), await self._source.voters()
+                await control.reach(before._replace(revision=revision))
+                if control.position.generation == before.generation:
+                    self._settled = _Settled(heartbeats, before.recoveries, voters)
 
-    async def _is_enabled(self) -> bool:
-        control = self._home.control
-        with suppress(ObjstoreError, apsw.Error):  # The mirror's drive may just have failed.
-            if await read_drive_tolerance(control) == 1:
-                control.is_rebuilt_if_lost = False
-            elif not control.is_rebuilt_if_lost:
-                checked, self._revision = self._revision, await control.revision()
-                is_renumbered = checked > self._revision
-                if is_renumbered or control.last_change(DATA_RINGS, after_revision=checked):
-                    ring = await newest_ring(control, DATA_RINGS)
-                    control.is_rebuilt_if_lost = ring is not None and ring.drive_tolerance > 1
-        return control.is_rebuilt_if_lost
+    def _offline(self) -> set[str]:
+        peers = self._peers
+        online = {
+            p.node_id
+            for p in peers.others
+            if p.is_connected and peers.watch.health(p.node_id) < Health.DOWN
+        }
+        known = {str(r.node_id) for r in peers.roster.records if r.has_drives and r.out != REMOVED}
+        return known - online - {peers.roster.node_id}
 
-    async def _serves(self) -> bool:
+    async def _evidence(self) -> Evidence:
+        control, heartbeats = self._control, self._peers.watch.heartbeats
+        counts, recoveries, voters = self._settled
+        if recoveries != control.fence:  # A rebuilt etcd begins with one voter.
+            founder = self._recovery.founders.get(control.fence)
+            voters = (founder,) if founder else ()
+        settled = [node for node, count in counts.items() if voters and heartbeats[node] == count]
+        records = (await list_nodes(control)).values()
+        return Evidence(
+            node_id=self._peers.roster.node_id,
+            member=await self._node.part(),
+            position=tuple(control.position),
+            fence=control.fence,
+            nodes=tuple(r for r in records if r.has_drives and r.address and r.out != REMOVED),
+            settled=tuple(settled),
+            unsettled=tuple(node for node in heartbeats if node not in settled),
+            voters=voters if settled else (),
+        )
+
+    async def _collect(self) -> dict[str, Evidence]:
+        """Return the evidence of the nodes that respond. That of an older release comes from its heartbeat."""
+        responses, errors = await _EVIDENCE.broadcast(self._peers.others, None)
+        older = [peer for peer, error in errors.items() if is_unknown_method(error)]
+        own = await self._evidence()
+        for peer, part in (await PART.broadcast(older, None)).responses.items():
+            responses[peer] = Evidence(
+                node_id=peer.node_id,
+                member=part,
+                position=peer.control_position,
+                fence=part.recoveries,
+                nodes=own.nodes,
+            )
+        return {self._peers.address: own} | {peer.address: each for peer, each in responses.items()}
+
+    async def _serving(self) -> int | None:
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(_PROBE_S):
-                return await self._source.get(CLUSTER_KEY) is not None
-        return False
+                if await self._source.get(CLUSTER_KEY) is not None:
+                    recoveries = await self._source.get(RECOVERIES_KEY)
+                    return 0 if recoveries is None else int(recoveries.value)
+        return None
 
-    async def _assess(self) -> tuple[str, list[str]] | None:
-        """Return the node that should rebuild etcd and the silent nodes, or None if no rebuild is due."""
-        if await self._serves():
-            return None
-        responses, errors = await PART.broadcast(self._peers.others, None)
-        reports = {peer.address: part for peer, part in responses.items()}
-        reports[self._peers.address] = await self._node.part()
-        able = sorted(node for node, part in reports.items() if part.has_drive)
-        if not able:
-            return None
-        members, is_running = None, any(part.is_serving for part in reports.values())
+    async def _view(self, reports: dict[str, Evidence], serving: int | None) -> EtcdView:
+        voters, is_running = None, any(each.member.is_serving for each in reports.values())
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(None if is_running else _PROBE_S):
-                members = [*map(str, await self._node.members())]
-        count = self._node.configured_size() if members is None else len(members)
-        if self._home.control.finds_etcd_empty:
-            members, count = [], 1  # An interrupted rebuild has left it so.
-        out = {each.address for each in (await list_nodes(self._home.control)).values() if each.out}
-        silent = [peer.address for peer in errors]
-        if not is_rebuild_due(reports, set(silent) - out, members, count):
-            return None
-        return able[0], silent
+                voters = [*map(str, await self._node.members())]
+        return EtcdView(serving, voters, self._node.configured_size())
 
-    async def _start(self, found: tuple[str, list[str]] | None) -> None:
+    async def _check(self, *, is_asked: bool = False) -> None:
         """Start a rebuild that is due, here or on the chosen node."""
-        if found is None or self._recovery.is_claimed:
+        if not self._setting.is_on() or self._recovery.is_claimed:
             return
-        chosen, silent = found
-        if chosen == self._peers.address:
-            await self._recovery.rebuild(silent)
-        for peer in self._peers.others:
-            if peer.address == chosen:
+        serving = await self._serving()
+        if serving is not None and serving >= self._control.fence and not is_asked:
+            self._needed = []
+            return
+        reports = await self._collect()
+        is_lost, needed, founder = decide(reports, await self._view(reports, serving))
+        before, self._needed = self._needed, [*needed] if is_lost else []
+        if self._needed not in ([], before):
+            _log.error("etcd_rebuild_waits", cause=_WAITS.format(" and ".join(needed)))
+        if founder == self._peers.address and not self._recovery.is_claimed:
+            await self._recovery.rebuild(
+                [peer.address for peer in self._peers.others if peer.address not in reports],
+                [at for at, each in reports.items() if not Position.of(each.position).revision],
+                max(each.fence for each in reports.values()),
+            )
+        elif not is_asked:
+            for peer in [peer for peer in self._peers.others if peer.address == founder]:
                 await REBUILD.call(peer, None)
-
-    async def _serve(self, _request: None) -> None:
-        found = await self._assess()
-        if found is not None and found[0] == self._peers.address:
-            await self._start(found)

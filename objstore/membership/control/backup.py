@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY, RESTORED_KEY
+from objstore.cluster.control.lineage import SESSIONS
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
@@ -84,12 +85,13 @@ def restored_content(saved: SavedControl) -> dict[str, bytes]:
     return content | {RESTORED_KEY: b"%d" % saved.at}
 
 
-def recovered_content(content: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return what a new etcd is given, all but the name of the cluster, which comes last. Pure.
+def recovered_content(content: Mapping[str, bytes], fence: int = 0) -> dict[str, bytes]:
+    """Return the items of a new etcd, except the cluster ID, which comes last. Its number is at least `fence`. Pure.
 
-    The coordinator item is left out: the old coordinator must not keep writing with revisions of the old store.
+    The coordinator item is left out: the old coordinator must not keep writing with revisions of the old store. One new session
+    marker replaces the old ones, so the new etcd rejects every write that was meant for the old one.
     """
     left_out = {BEGUN_KEY, CLUSTER_KEY, COORDINATOR_KEY, RESTORED_KEY, RECOVERIES_KEY}
-    recoveries = int(content.get(RECOVERIES_KEY, b"0")) + 1
-    kept = {key: value for key, value in content.items() if key not in left_out}
-    return {RECOVERIES_KEY: b"%d" % recoveries, **kept}
+    recoveries = max(fence, int(content.get(RECOVERIES_KEY, b"0")) + 1)
+    kept = {k: v for k, v in content.items() if k not in left_out and not k.startswith(SESSIONS)}
+    return {RECOVERIES_KEY: b"%d" % recoveries, f"{SESSIONS}{recoveries:016x}": b"", **kept}

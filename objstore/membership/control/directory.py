@@ -10,7 +10,7 @@ It returns to the old data if that comes back first, because etcd may need it fo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -25,10 +25,11 @@ import structlog
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
+from objstore.cluster.etcd.member_files import write_fence
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectory
 from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.limits import MIB
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
@@ -97,7 +98,8 @@ class ControlDirectory:
         self.control = control
         self.revision, self.get, self.list = control.revision, control.get, control.list
         self.put, self.delete, self.watch = control.put, control.delete, control.watch
-        self._mirror_at, self._member_at = location
+        self._mirror_at, self._member_at = location.mirror, location.member
+        self._find_drives = location.drives
         self._following = following
         self._member = member
         self._temporary = temporary
@@ -165,18 +167,24 @@ class ControlDirectory:
 
     # --- recovery
 
-    async def begin_anew(self, prepare: Callable[[Path], None], *, wait_s: float = 0.0) -> None:
-        """Stop the member, call `prepare` with its folder, and connect to etcd again. The member starts after `wait_s`."""
+    async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> None:
+        """Leave every etcd before this rebuild for good, and call `prepare` with the folder of the stopped member.
+
+        Raises `Unavailable` if a later rebuild has begun, and `OSError`.
+        """
         async with self._changing:
             await self._following.end()
             try:
+                if self.control.fence > recoveries:
+                    raise Unavailable("another node has begun to rebuild etcd")
+                self.control.raise_fence(recoveries)
                 if self._member is not None and (folder := self.member_folder) is not None:
                     await self._member.kill()
+                    await asyncio.to_thread(_store_fence, await self._working_drives(), recoveries)
                     await asyncio.to_thread(prepare, folder)
             finally:
-                self.control.reconnect()
                 self._following.begin()
-                self._join_at_s = monotonic() + wait_s
+                self._join_at_s = 0.0
                 self._start_member()
 
     def join(self) -> None:
@@ -200,10 +208,15 @@ class ControlDirectory:
         async with self._changing:
             for path in self.control.files.failed():
                 self._resting.setdefault(path.parents[1], monotonic() + REST_S)
-            if self._drives is not None:
-                await self._place_member([*self._drives.values()])
+            if (drives := await self._working_drives()) or self._drives is not None:
+                await self._place_member(drives)
             self._start_member()
             await self._place_mirror([*(self._drives or {}).values()])
+
+    async def _working_drives(self) -> Sequence[Path]:
+        """A node opens its drives only when etcd works, and etcd may need one that was mounted after the start."""
+        found = await asyncio.to_thread(self._find_drives) if self._drives is None else ()
+        return found if self._drives is None else [*self._drives.values()]
 
     def _start_member(self) -> None:
         if self._member and (folder := self.member_folder) and monotonic() >= self._join_at_s:
@@ -222,7 +235,7 @@ class ControlDirectory:
     def _choose(self, member: Member, drives: Sequence[Path]) -> Path | None:
         """Return the directory for the member, and prepare it. Blocks."""
         current = self._member_at if self._member_at in drives else None
-        for other in set(drives) - self._checked - {current}:
+        for other in sorted(set(drives) - self._checked - {current}):
             with suppress(OSError):
                 if has_member(other) and not (current and has_member(current)):
                     return other
@@ -233,7 +246,7 @@ class ControlDirectory:
         # Giving up intact data could cost etcd its quorum.
         is_cramped = (
             current is not None
-            and self.control.is_rebuilt_if_lost
+            and self.control.is_rebuilt_if_lost()
             and _free(current) < _EXHAUSTED_BYTES
         )
         if current is None or is_cramped:
@@ -316,6 +329,19 @@ def _make_member_folder(directory: Path) -> None:
     if not (directory / ETCD_FOLDER).is_dir():
         _mirror_on_drive(directory)
         (directory / ETCD_FOLDER).mkdir(0o700, exist_ok=True)
+
+
+def _store_fence(drives: Collection[Path], recoveries: int) -> None:
+    """Write the number to all drives, because any of them may fail next. Raises `OSError` if none takes it."""
+    errors = []
+    for directory in drives:
+        try:
+            _make_member_folder(directory)
+            write_fence(directory / ETCD_FOLDER, recoveries)
+        except OSError as error:
+            errors.append(error)
+    if errors and len(errors) == len(drives):
+        raise errors[0]
 
 
 def _free(directory: Path) -> int:

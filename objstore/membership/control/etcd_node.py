@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
-
-import structlog
+from random import Random
+from typing import Final, NamedTuple
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.etcd_process import MemberCredentials
 from objstore.cluster.etcd.initial_members import (
@@ -32,26 +32,26 @@ from objstore.cluster.etcd.member_plan import MemberPlan
 from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_learners
 from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
+from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.etcd.version_check import running_versions
-from objstore.cluster.failure_detector import Health
 from objstore.cluster.feature_level import mirrored_level
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, list_nodes
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
+from objstore.cluster.peers.secret import ClusterSecret
 from objstore.cluster.tolerance import read_tolerance
-from objstore.config.cluster_secret import read_secret_file
 from objstore.config.control_address import (
     KEY_PREFIX,
     OWN_ETCD,
     WATCH_PROBE_S,
 )
-from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
+from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control.admission import Admission
-from objstore.membership.control.directory import ControlDirectory, control_task
-from objstore.membership.control.location import has_member
+from objstore.membership.control.directory import ControlDirectory, Member, control_task
+from objstore.membership.control.location import ControlLocation, has_member
 from objstore.membership.control.rebuild import Seat
 from objstore.membership.control.removal import node_address
 from objstore.membership.health.diagnosis import Problem
@@ -59,14 +59,14 @@ from objstore.model.errors import (
     ControlStoreUnfit,
     InvariantError,
     ObjstoreError,
-    OtherCluster,
     Unavailable,
 )
 from objstore.model.features import ETCD_ZONES
+from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method
 
-__all__ = ["ETCD_VERSIONS", "PART", "EtcdNode", "needed_program"]
+__all__ = ["ETCD_VERSIONS", "PART", "EtcdNode", "NodeSetup", "managed_etcd", "needed_program"]
 
 PART: Final = Method[None, MemberReport]("etcd.part", 2.0)
 """Returns the state of a node's etcd member."""
@@ -74,10 +74,7 @@ ETCD_VERSIONS: Final = Method[None, dict[str, str]]("etcd.versions", 5.0)
 """Returns the etcd version of each node with directories that reports one, by address. Empty for an external etcd."""
 _REACH: Final = Method[str, bool]("etcd.reach", 4.0)
 """Returns whether the called node can connect to the etcd peer port of the node at an address."""
-_CHECK_S: Final = 2.0
 _ADMISSION_S: Final = 30.0
-
-_log = structlog.get_logger("objstore.cluster")
 
 
 async def needed_program(
@@ -103,84 +100,85 @@ async def needed_program(
         raise StartupError(str(error), next_step=other) from error
 
 
+def managed_etcd(peers: Peers, secrets: Sequence[ClusterSecret]) -> EtcdSettings:
+    """Return the client settings. The endpoints follow the nodes, because any of them may run a member."""
+    urls = LiveSequence(lambda: [node.client_url for node in _current_nodes(peers)])
+    return EtcdSettings(
+        urls, KEY_PREFIX, tls=etcd_client_context(secrets), watch_probe_s=WATCH_PROBE_S
+    )
+
+
+def _current_nodes(peers: Peers) -> Sequence[NodeAddress]:
+    """Return the founders until the cluster exists, and then the nodes that may have directories."""
+    roster = peers.roster
+    if roster.founders and not roster.knows_cluster:
+        return [node_address(address) for address in roster.founders]
+    gateways = roster.gateways()
+    addresses = [address for address in peers.addresses if address not in gateways]
+    return [node_address(address) for address in addresses or [roster.address]]
+
+
+class NodeSetup(NamedTuple):
+    """What a starting node has found out before it opens its control store."""
+
+    secrets: Sequence[ClusterSecret]
+    external: EtcdSettings | None
+    """None if the nodes manage etcd."""
+    program: EtcdProgram | None
+    location: ControlLocation
+
+
 class EtcdNode:
     """This node's role in the managed etcd."""
 
-    def __init__(self, cluster: ClusterSettings, peers: Peers, *, had_part: bool) -> None:
-        if cluster.cluster_secret_file is None:
-            raise StartupError("cluster_secret_file is missing")
-        self._secrets = read_secret_file(cluster.cluster_secret_file)
-        self._nodes = LiveSequence(self._current_nodes)
-        self.address = node_address(own_node(cluster))
-        self._is_foreign = cluster.control != OWN_ETCD
+    def __init__(
+        self,
+        setup: NodeSetup,
+        peers: Peers,
+        control: EtcdMirror,
+        place: Callable[[Member | None], ControlDirectory],
+    ) -> None:
+        """`place` returns the object that puts the member on a drive."""
+        self._secrets = setup.secrets
+        self._nodes = LiveSequence(partial(_current_nodes, peers))
+        self._is_foreign = setup.external is not None
         self._peers = peers
         self._folder = Path()
         self._is_stopped = True
-        self.process = control_task(self.run_member)
-        """The scope in which the member runs."""
-        self.program: EtcdProgram | None = None
-        self.settled: set[str] = set()
-        """See `MemberReport.settled`."""
-        self._had_part = had_part
         self._calling = etcd_client_context(self._secrets)
         self._member: LocalMember | None = None
-        self.control: EtcdMirror | None = None
-        self.home: ControlDirectory | None = None
-        self._failure: Exception | None = None
-        self._has_failed = asyncio.Event()
-        self.admission: Admission | None = None
+        self.address: Final = node_address(peers.roster.address)
+        self.etcd: Final = setup.external or managed_etcd(peers, self._secrets)
+        self.process: Final = control_task(self.run_member)
+        """The scope in which the member runs."""
+        self.program: Final = setup.program
+        self.control: Final = control
+        self.home: Final = place(self if setup.program else None)
+        roster, directory = peers.roster, setup.program and setup.location.member
+        self.admission: Final = directory and Admission(
+            RetryingControlStore(control),
+            NodeId(roster.node_id),
+            roster.address,
+            directory / FOLDER,
+        )
         """None if this node cannot run a member, and so has nothing to test."""
-        peers.router.register(PART, self._respond)
+        peers.router.register(PART, lambda _: self.part())
         peers.router.register(ETCD_VERSIONS, self.versions)
         peers.router.register(_REACH, self._reach)
-
-    def note_failure(self, error: Exception) -> None:
-        """Take note that the control store is followed no longer; where its drive has failed it goes on elsewhere."""
-        _log.error("cluster_control_ended", cause=str(error))
-        if self.home is not None and not isinstance(error, OtherCluster):
-            self.home.wake()
-        self._failure = error
-        self._has_failed.set()
-
-    async def check_cluster(self, control: EtcdMirror) -> None:
-        """Refuse a start with the etcd of another cluster. One that does not answer soon is not waited for."""
-        if not control.cluster:
-            return
-        async with asyncio.TaskGroup() as group:
-            waiting = [
-                group.create_task(event.wait()) for event in (control.loaded, self._has_failed)
-            ]
-            await asyncio.wait(waiting, timeout=_CHECK_S, return_when=asyncio.FIRST_COMPLETED)
-            for task in waiting:
-                task.cancel()
-        if isinstance(self._failure, OtherCluster):
-            raise StartupError(
-                str(self._failure), next_step="set --control to the etcd of this node's cluster"
-            )
-
-    def _current_nodes(self) -> Sequence[NodeAddress]:
-        """Return the founders until the cluster exists, and then the nodes that may have directories."""
-        roster = self._peers.roster
-        if roster.founders and not roster.knows_cluster:
-            return [node_address(address) for address in roster.founders]
-        gateways = roster.gateways()
-        addresses = [address for address in self._peers.addresses if address not in gateways]
-        return [node_address(address) for address in addresses] or [self.address]
-
-    def etcd(self) -> EtcdSettings:
-        """Return the client settings. The endpoints follow the nodes, because any of them may take a seat."""
-        urls = LiveSequence(lambda: [node.client_url for node in self._nodes])
-        return EtcdSettings(
-            urls, key_prefix=KEY_PREFIX, tls=self._calling, watch_probe_s=WATCH_PROBE_S
-        )
 
     def seat(self) -> Seat:
         """Return what a recovery needs to know about this node."""
         files = None if self.program is None else partial(MemberFiles, own=self.address)
+        own = (
+            self.etcd
+            if self._is_foreign
+            else replace(self.etcd, endpoints=[self.address.client_url])
+        )
         return Seat(
             str(self.address),
             files,
             self.members_count,
+            lambda: EtcdControlStore(own, jitter=Random()),  # noqa: S311 - spreads retries
             lambda: self._member is not None and self._member.has_wrong_version,
         )
 
@@ -202,7 +200,7 @@ class EtcdNode:
         """Return the nodes that run a member. Needs no quorum. Raises `Unavailable`."""
         if self._is_foreign:
             raise Unavailable("the nodes do not manage this etcd")
-        client = EtcdClient(self.etcd())
+        client = EtcdClient(self.etcd)
         try:
             return await member_nodes(client)
         finally:
@@ -247,15 +245,9 @@ class EtcdNode:
                 return await PART.call(peer, None)
         raise Unavailable("not a peer", peer=str(node))
 
-    async def _respond(self, _request: None) -> MemberReport:
-        if self.control is None:
-            raise Unavailable("this node has not opened its control store yet")
-        return await self.part()
-
     async def part(self) -> MemberReport:
         recoveries = await self.recoveries()
-        has_drive = self.home is not None and self.home.has_drive and self.program is not None
-        settled = tuple(self.settled and self.settled & self.offline_peers())
+        has_drive = self.home.has_drive and self.program is not None
         if self._member is not None and not self._is_stopped:
             with suppress(OSError):  # Its drive has just failed.
                 part = self._member.part
@@ -263,7 +255,6 @@ class EtcdNode:
                     part,
                     recoveries=max(recoveries, part.recoveries),
                     has_drive=has_drive and not self._member.has_wrong_version,
-                    settled=settled,
                 )
         standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
         founding = initial_cluster_option(self._nodes)
@@ -276,15 +267,7 @@ class EtcdNode:
             version=NO_ETCD if self.program is None else self.program.version,
             has_data=False,
             has_drive=has_drive,
-            settled=settled,
         )
-
-    def offline_peers(self) -> set[str]:
-        return {
-            peer.address
-            for peer in self._peers.others
-            if not peer.is_connected or self._peers.watch.health(peer.node_id) >= Health.DOWN
-        }
 
     async def versions(self, _request: None = None) -> dict[str, str]:
         """A node of release 0.2.0 reports no version, so its running member is asked."""
@@ -320,7 +303,7 @@ class EtcdNode:
 
     async def remove_abandoned_learners(self) -> None:
         """Raises `Unavailable`."""
-        with closing(EtcdClient(self.etcd())) as client:
+        with closing(EtcdClient(self.etcd)) as client:
             await remove_abandoned_learners(client, self.parts)
 
     async def missing(self) -> tuple[str, ...]:
@@ -368,8 +351,6 @@ class EtcdNode:
 
     async def plan(self) -> MemberPlan:
         """Return the rules for the current nodes. Reads only the mirror."""
-        if self.control is None:
-            return MemberPlan({})
         records = [
             r for r in (await list_nodes(self.control)).values() if r.address and r.has_drives
         ]
@@ -401,7 +382,7 @@ class EtcdNode:
             return len(initial) if self.address in initial else 0
         members, plan = await self.members(), await self.plan()
         nodes = list(plan.zones) if self._can_join() else []
-        if self.control is None or await mirrored_level(self.control) < ETCD_ZONES.level:
+        if await mirrored_level(self.control) < ETCD_ZONES.level:
             plan = plan._replace(zones={})
         if not plan.target_size(self.address, members, nodes):
             return 0
@@ -414,8 +395,8 @@ class EtcdNode:
 
     def _can_join(self) -> bool:
         # A mirror that has not been loaded since the start may not show that this node was removed.
-        is_current = self.control is not None and self.control.loaded.is_set()
-        return is_current and self.home is not None and self.home.is_open
+        is_current = self.control.loaded.is_set() and not self.control.awaits_rebuild
+        return is_current and self.home.is_open
 
     async def is_eligible(self) -> bool:
         plan = await self.plan()
@@ -440,9 +421,10 @@ class EtcdNode:
         return bool(await running_versions([node.member_url], self._calling))
 
     def has_cluster(self) -> bool:
-        is_mirrored = self.control is not None and bool(self.control.cluster)
-        return self._had_part or is_mirrored or self._peers.roster.knows_cluster
+        return self._peers.roster.knows_cluster or bool(self.control.cluster)
 
     async def recoveries(self) -> int:
-        """See `Knowledge`: of this node's copy, without etcd."""
-        return 0 if self.control is None else self.control.position.recoveries
+        return self.control.position.recoveries
+
+    def fence(self) -> int:
+        return self.control.fence

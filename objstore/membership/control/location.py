@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore.cluster.etcd.member_files import has_member_data
+from objstore.cluster.etcd.member_files import has_member_data, read_fence
 from objstore.drives.control_mirror import FOLDER, mirror_in
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
@@ -21,11 +21,28 @@ ETCD_FOLDER: Final = Path(FOLDER, "etcd")
 
 
 class ControlLocation(NamedTuple):
-    """Two data directories, which may be the same. Both are None for a gateway."""
+    """`mirror` and `member` may be the same data directory. Both are None for a gateway."""
 
     mirror: Path | None = None
     """None if no directory is known to be a drive of this node. The mirror then begins in a temporary folder."""
     member: Path | None = None
+    directories: Sequence[Path] = ()
+    node: NodeId = NodeId("")
+
+    def drives(self) -> list[Path]:
+        """Return the directories that hold a working drive of this node now. Blocks."""
+        return [each for each in self.directories if _owner(each) in {self.node, ""}]
+
+    def fence(self) -> int:
+        """Return the number of the last rebuild of etcd in which this node took part. Blocks."""
+        return max(
+            (
+                read_fence(directory / ETCD_FOLDER)
+                for directory in [*self.drives(), self.member]
+                if directory
+            ),
+            default=0,
+        )
 
 
 def has_member(directory: Path) -> bool:
@@ -48,7 +65,7 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
         return ControlLocation(None, next(iter(blank), None))
     ages = {directory: mirror_in(directory) for directory in usable}
     member = max(usable, key=lambda directory: (has_member(directory), ages[directory]))
-    return ControlLocation(max([member, *usable], key=ages.__getitem__), member)
+    return ControlLocation(max([member, *usable], key=ages.__getitem__), member, directories, node)
 
 
 def _owner(directory: Path) -> str | None:

@@ -1,14 +1,14 @@
 """Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
 
     1. the called node claims all others                   so that only one node rebuilds; each silent node must be named
-    2. every node sets its old etcd data aside             from now on, no change is acknowledged
+    2. every node raises its fence, on all of its drives   it leaves the old etcd for good, and its mirror stops changing
     3. the newest mirror is read                           changes have one order, so it contains all other mirrors
     4. the called node starts a single-member etcd
     5. all items are written, the cluster ID last          until then, no node replaces its mirror
     6. the other nodes join                                one by one, as learners
 
-An interrupted recovery can be repeated: a new etcd without the cluster ID is filled again. An external etcd is filled only if it
-is empty. `cluster_recovery` runs this as its first step, and `etcd_rebuild` without an operator.
+An interrupted rebuild is repeated from the start, under a higher number. An external etcd is filled only if it is empty or partly
+filled. `cluster recover` runs this as its first step, and `auto_rebuild` without an operator.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from time import monotonic
 from typing import Final, NamedTuple
@@ -25,9 +25,9 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.mirror_messages import Position
-from objstore.cluster.control.retrying_store import RetryingControlStore
-from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.control.store import CLUSTER_KEY, Precondition
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.peers.peer import Peer
@@ -39,6 +39,7 @@ from objstore.membership.control.backup import (
     recovered_content,
 )
 from objstore.membership.control.directory import ControlDirectory
+from objstore.membership.control.rebuild_rules import RecoveryState, judge
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.rpc.client import Client
@@ -54,11 +55,8 @@ __all__ = [
     "Recovered",
     "Recovery",
     "RecoveryRequest",
-    "RecoveryState",
     "Seat",
     "fetch_saved",
-    "is_named",
-    "judge",
 ]
 
 _PIECE_BYTES: Final = 512 * 1024
@@ -91,17 +89,6 @@ class Piece(msgspec.Struct, frozen=True):
     """The export is the node's mirror, not a dump of etcd."""
 
 
-class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
-    """The position of a node's mirror."""
-
-    address: str
-    cluster: str = ""
-    """Empty if the mirror is blank."""
-    revision: int = 0
-    has_etcd: bool = False
-    """Its etcd member has data that the installed version can open, and is at the address that the other members expect."""
-
-
 class Recovered(msgspec.Struct, frozen=True, kw_only=True):
     """The result of rebuilding etcd."""
 
@@ -118,7 +105,9 @@ EXPORT: Final = Method[RecoveryRequest, Piece]("control.export", 10.0)
 """Returns a piece of a backup of etcd, or of the node's mirror."""
 STANDING: Final = Method[None, RecoveryState]("control.standing", 10.0)
 BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
-"""Sets the data of the node's etcd member aside. The member then waits for `JOIN`."""
+"""Like `FENCE`, between nodes of which one runs a release up to 0.4.0."""
+FENCE: Final = Method[tuple[str, int], None]("control.fence", 10.0)
+"""Takes the address of the node that rebuilds etcd, and the number of the rebuild. A node accepts each number only once."""
 JOIN: Final = Method[None, None]("control.join", 10.0)
 """Lets the node's etcd member join the new etcd cluster."""
 CLAIM: Final = Method[tuple[str, bool], bool]("control.claim", 10.0)
@@ -140,54 +129,6 @@ async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
         request = RecoveryRequest(piece.token, len(data))
 
 
-def judge(
-    states: Sequence[RecoveryState],
-    silent: Collection[str],
-    lost: Collection[str],
-    *,
-    members_count: int,
-) -> None:
-    """Raise `InvalidArgument` if a rebuild would needlessly risk changes. Pure."""
-    known = {*silent, *(each.address for each in states)}
-    if strange := sorted(name for name in lost if not any(is_named(each, name) for each in known)):
-        raise InvalidArgument(
-            f"{_listed(strange)} is not a node of this cluster, which has {', '.join(sorted(known))}"
-        )
-    if wrong := [each.address for each in states if any(is_named(each.address, n) for n in lost)]:
-        raise InvalidArgument(f"{_listed(wrong)} responds, so it is not lost: omit its --without")
-    if missing := sorted(s for s in silent if not any(is_named(s, name) for name in lost)):
-        raise InvalidArgument(
-            f"no response from {_listed(missing)}, which may have changes that the other nodes lack. Start it, "
-            f"or if it is permanently lost, add {' '.join(f'--without {each}' for each in missing)}"
-        )
-    whole = [each.address for each in states if each.has_etcd]
-    if 2 * len(whole) > members_count:
-        raise InvalidArgument(
-            f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
-            "If the data is damaged, stop these nodes, move cluster/etcd out of their directories, and start them"
-        )
-    clusters = sorted({each.cluster for each in states if each.cluster})
-    if not clusters:
-        raise InvalidArgument(
-            "no node has a copy of the control store. Stop the nodes, "
-            "run `objstore-node cluster control-store load FILE DIR` on one, "
-            "and start them again"
-        )
-    if len(clusters) > 1:
-        raise InvalidArgument(
-            f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
-        )
-
-
-def is_named(address: str, name: str) -> bool:
-    """Return whether an operator's `name` is this address, with or without the port."""
-    return name in {address, address.rpartition(":")[0]}
-
-
-def _listed(names: Sequence[str]) -> str:
-    return " and ".join(names)
-
-
 class Seat(NamedTuple):
     """This node's address and its etcd membership."""
 
@@ -196,6 +137,8 @@ class Seat(NamedTuple):
     """Returns the member's files in a folder. None if this node runs no etcd member."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""
+    connect: Callable[[], AbstractAsyncContextManager[EtcdControlStore]]
+    """Returns a client for the etcd to fill. For a managed etcd it reaches only the member of this node."""
     has_wrong_version: Callable[[], bool] = bool
     """Returns whether the installed etcd may not open the member's data."""
 
@@ -205,8 +148,6 @@ class _Plan(NamedTuple):
     cluster: str
     content: Mapping[str, bytes]
     silent: Collection[str]
-    has_begun: bool
-    """An empty or partly filled etcd is already running."""
 
 
 class Recovery:
@@ -229,6 +170,9 @@ class Recovery:
         self._local_etcd = seat.etcd
         self._members_count = seat.members_count
         self._has_wrong_version = seat.has_wrong_version
+        self._connect = seat.connect
+        self.founders: dict[int, str] = {}
+        """By number: the node that has begun each rebuild in which this process took part."""
         self._exports: dict[str, tuple[bytes, bool]] = {}
         self._recovering = asyncio.Lock()
         self._claimant, self._claimed_at_s = "", 0.0
@@ -242,7 +186,9 @@ class Recovery:
     def register(self, router: Router) -> None:
         router.register(EXPORT, self._export)
         router.register(STANDING, lambda _: self._standing())
-        router.register(BEGIN_ANEW, self._begin_anew)
+        control = self._home.control
+        router.register(BEGIN_ANEW, lambda _: self._leave(control.position.recoveries + 1))
+        router.register(FENCE, self._fence)
         router.register(CLAIM, self._claim)
         router.register(JOIN, self._join)
         router.register(RECOVER, self._recover)
@@ -288,6 +234,8 @@ class Recovery:
             cluster=control.cluster,
             revision=await control.revision(),
             has_etcd=has_etcd and not self._has_wrong_version(),
+            generation=control.position.generation,
+            fence=control.fence,
         )
 
     async def _claim(self, request: tuple[str, bool]) -> bool:
@@ -297,16 +245,26 @@ class Recovery:
         self._claimant, self._claimed_at_s = claimant if is_wanted else "", monotonic()
         return True
 
-    async def _begin_anew(self, _request: None) -> None:
-        def set_aside(folder: Path) -> None:
-            if self._local_etcd is not None:
+    async def _fence(self, request: tuple[str, int]) -> None:
+        founder, recoveries = request
+        if recoveries <= max([self._home.control.fence, *self.founders]):
+            raise Unavailable("another node has begun to rebuild etcd")
+        self.founders[recoveries] = founder
+        await self._leave(recoveries)
+
+    async def _leave(self, recoveries: int, *, is_founder: bool = False) -> None:
+        def prepare(folder: Path) -> None:
+            if self._local_etcd is not None and is_founder:
+                self._local_etcd(folder).bootstrap_alone(recoveries)
+            elif self._local_etcd is not None:
                 self._local_etcd(folder).set_aside()
 
-        await self._home.begin_anew(set_aside, wait_s=_FOUNDING_S)
-        self._source.forget_servers()
+        try:
+            await self._home.fence(recoveries, prepare)
+        except OSError as error:
+            raise Unavailable(f"{self._address} cannot write to its drive: {error}") from error
 
     async def _join(self, _request: None) -> None:
-        self._home.control.on_wrong_etcd()
         self._home.control.reconnect()
         self._home.join()
 
@@ -314,10 +272,10 @@ class Recovery:
 
     async def _dry_run(self, lost: list[str]) -> Recovered | None:
         await self._await_rebuild()
-        keys = await self._etcd_keys()
+        found = await self._dump()
         if await self._await_rebuild():
-            keys = await self._etcd_keys()
-        plan = await self._plan(lost, keys)
+            found = await self._dump()
+        plan = await self._plan(lost, found)
         return None if plan is None else plan.result
 
     async def _await_rebuild(self) -> bool:
@@ -329,32 +287,27 @@ class Recovery:
 
     async def _recover(self, lost: list[str]) -> Recovered:
         """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
-        if self._recovering.locked() and not self._home.control.is_rebuilt_if_lost:
+        is_automatic = self._home.control.is_rebuilt_if_lost()
+        if self._recovering.locked() and not is_automatic:
             raise InvalidArgument("a recovery is already in progress")
         while True:
             async with self._claiming(lost) as is_claimed:
                 if is_claimed:
-                    if (plan := await self._plan(lost, await self._etcd_keys())) is not None:
+                    if (plan := await self._plan(lost, await self._dump())) is not None:
                         return await self._carry_out(plan)
-                    if (
-                        self._home.control.is_rebuilt_if_lost
-                    ):  # The nodes have done it since the command's plan.
+                    if is_automatic:  # The nodes have done it since the command's plan.
                         return Recovered(source="", items=0, not_heard=())
                     raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
             await asyncio.sleep(_LOOK_S)
 
-    async def rebuild(self, silent: Collection[str]) -> None:
-        """Rebuild an etcd that `etcd_rebuild` has found lost, unless another node does. Raises `ObjstoreError`."""
-        recoveries = self._home.control.position.recoveries
+    async def rebuild(self, silent: Collection[str], blank: Collection[str], fence: int) -> None:
+        """Rebuild etcd, unless the evidence for that decision no longer holds. Raises `ObjstoreError`."""
         async with self._claiming(silent) as is_claimed:
-            known = [Position.of(peer.control_position).recoveries for peer in self._peers]
-            if not is_claimed or max([self._home.control.position.recoveries, *known]) > recoveries:
-                return
-            keys = await self._etcd_keys() if self._home.control.finds_etcd_empty else None
-            plan = await self._plan(silent, keys, is_due=True)
-            # Only an operator may accept the loss of the changes since a backup.
-            if plan is not None and not plan.result.backup_at:
-                await self._carry_out(plan)
+            if is_claimed:
+                plan = await self._choose(*await self._collect_states(without=silent))
+                is_first = int(plan.content[RECOVERIES_KEY]) == fence + 1
+                if is_first and {*plan.result.not_heard} <= {*silent, *blank}:
+                    await self._carry_out(plan)
 
     @asynccontextmanager
     async def _claiming(self, lost: Collection[str]) -> AsyncIterator[bool]:
@@ -385,44 +338,60 @@ class Recovery:
             "control_store_begins_anew", source=plan.result.source, items=plan.result.items
         )
         peers = [peer for peer in self._peers if peer.address not in plan.silent]
-        try:
-            if not plan.has_begun:
-                await gather([self._begin_anew(None), *(BEGIN_ANEW.call(p, None) for p in peers)])
-                # A change may have been acknowledged since the plan was made.
-                plan = await self._plan(plan.silent, None, is_due=True) or plan
-                await self._found(int(plan.content[RECOVERIES_KEY]))
-            await self._fill(plan.cluster, plan.content)
-        except TimeoutError as error:
-            raise Unavailable("the new etcd has no majority yet") from error
+        recoveries = int(plan.content[RECOVERIES_KEY])
+        request = self._address, recoveries
+
+        async def fence(peer: Peer) -> None:
+            try:
+                await FENCE.call(peer, request)
+            except Unavailable as error:
+                if not is_unknown_method(error):
+                    raise
+                await BEGIN_ANEW.call(peer, None)
+
+        if self._local_etcd is not None:
+            await gather([self._fence(request), *map(fence, peers)], cancel_on_error=False)
+            # A change may have been acknowledged since the plan was made.
+            final = await self._choose(*await self._collect_states(plan.silent), recoveries)
+            if not {*final.result.not_heard} <= {*plan.result.not_heard}:
+                raise Unavailable("a node has stopped responding during the rebuild")
+            plan = final
+            await self._leave(recoveries, is_founder=True)
+        async with self._connect() as etcd:
+            await self._fill(etcd, plan.cluster, plan.content)
         await self._join(None)
-        await JOIN.broadcast(peers, None)  # A node that misses this joins after a timeout.
+        await JOIN.broadcast(peers, None)  # A node that misses this finds the new etcd later.
+        await self._home.control.reach(Position(recoveries))
         return plan.result
 
-    async def _plan(
-        self, lost: Collection[str], keys: set[str] | None, *, is_due: bool = False
-    ) -> _Plan | None:
-        """Choose the mirror to rebuild from. Return None if etcd, which has these `keys`, serves the cluster."""
-        if keys is not None and CLUSTER_KEY in keys:
-            return None
-        if keys and RECOVERIES_KEY not in keys:
-            raise InvalidArgument(
-                f"etcd has {len(keys)} unrelated items under the cluster's prefix, such as {min(keys)}: remove them, or "
-                "give the cluster its own prefix in --control"
-            )
-        has_begun = keys is not None
+    async def _plan(self, lost: Collection[str], found: ControlDump | None) -> _Plan | None:
+        """Plan an operator's rebuild. Return None if etcd, whose content is `found`, serves the cluster."""
         states, silent = await self._collect_states()
+        fence = max(each.fence for each in states)
+        if found and found.cluster and (found.recoveries >= fence or self._local_etcd is None):
+            return None
+        if found and found.items and not (found.cluster or found.recoveries):
+            raise InvalidArgument(
+                f"etcd has {len(found.items)} unrelated items under the cluster's prefix, such as {min(found.items)}: "
+                "remove them, or give the cluster its own prefix in --control"
+            )
         if self._local_etcd is not None and self._home.member_folder is None:
             raise InvalidArgument(
                 "this node has no working drive for etcd: run the command on another node"
             )
-        if (
-            has_begun or is_due
-        ):  # The members' data belongs to the new etcd, or has been judged already.
+        if found or all(each.generation[0] < fence for each in states):
+            # A rebuild was interrupted, so the members' data is of no use.
             states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
         judge(states, silent, lost, members_count=await self._members_count())
-        newest = self._newest(states)
+        return await self._choose(states, silent)
+
+    async def _choose(
+        self, states: Sequence[RecoveryState], silent: Collection[str], recoveries: int = 0
+    ) -> _Plan:
+        """Fetch the newest mirror. One that missed a rebuild may have a higher revision, so the generation ranks first."""
+        newest = max(states, key=lambda each: (bool(each.cluster), each.generation, each.revision))
         saved = await self._fetch(newest.address)
-        content = recovered_content(saved.content)
+        content = recovered_content(saved.content, recoveries or 1 + max(s.fence for s in states))
         blank = [each.address for each in states if not each.cluster]
         result = Recovered(
             source=newest.address,
@@ -430,32 +399,25 @@ class Recovery:
             not_heard=tuple(sorted([*silent, *blank])),
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
         )
-        return _Plan(result, saved.cluster, content, silent, has_begun)
+        return _Plan(result, saved.cluster, content, silent)
 
-    def _newest(self, states: Sequence[RecoveryState]) -> RecoveryState:
-        """A node that missed an earlier recovery may have a higher revision, so the generation ranks first."""
-        local = self._home.control.position.generation  # Older releases report none.
-        generations = {
-            peer.address: Position.of(peer.control_position).generation
-            for peer in self._peers
-            if peer.control_position
-        }
-        return max(
-            states, key=lambda s: (bool(s.cluster), generations.get(s.address, local), s.revision)
-        )
+    async def _dump(self) -> ControlDump | None:
+        with suppress(Unavailable):
+            return ControlDump.of(*await self._source.dump())
+        return None
 
-    async def _etcd_keys(self) -> set[str] | None:
-        """Return the keys in etcd, or None if it is unavailable."""
-        try:
-            _, items = await self._source.dump()
-        except Unavailable:
-            return None
-        return {item.key for item in items}
-
-    async def _collect_states(self) -> tuple[list[RecoveryState], set[str]]:
+    async def _collect_states(
+        self, without: Collection[str] = ()
+    ) -> tuple[list[RecoveryState], set[str]]:
         """Return the states of the nodes that respond, and the addresses of the others."""
-        responses, errors = await STANDING.broadcast(self._peers, None)
-        return [await self._standing(), *responses.values()], {peer.address for peer in errors}
+        asked = [peer for peer in self._peers if peer.address not in without]
+        responses, errors = await STANDING.broadcast(asked, None)
+        states = [await self._standing()]
+        for peer, state in responses.items():
+            # Older releases report the generation in their heartbeats, and the first release does not report it.
+            generation = state.generation or peer.control_position[:2] or states[0].generation
+            states.append(msgspec.structs.replace(state, generation=generation))
+        return states, {*without, *(peer.address for peer in errors)}
 
     async def _fetch(self, address: str) -> SavedControl:
         if address == self._address:
@@ -463,32 +425,29 @@ class Recovery:
         peer = next(peer for peer in self._peers if peer.address == address)
         return decode_saved((await fetch_saved(peer, is_own=True))[0])
 
-    async def _found(self, recoveries: int) -> None:
-        """Start a new etcd cluster on this node, and wait until it serves requests."""
-        if (files := self._local_etcd) is not None:
-            await self._home.begin_anew(lambda folder: files(folder).bootstrap_alone(recoveries))
-        self._source.forget_servers()
-        async with asyncio.timeout(_FOUNDING_S):
-            while not await self._serves():  # noqa: ASYNC110 - etcd can only be polled
+    async def _fill(
+        self, etcd: EtcdControlStore, cluster: str, content: Mapping[str, bytes]
+    ) -> None:
+        """Write all items to the new etcd, the cluster ID last. No write can change an etcd that is in use."""
+        control, folder = self._home.control, self._home.member_folder
+
+        async def put(key: str, value: bytes) -> None:
+            end_s, recoveries = monotonic() + _FOUNDING_S, int(content[RECOVERIES_KEY])
+            while control.fence <= recoveries and self._home.member_folder == folder:
+                with suppress(Unavailable):
+                    await etcd.put(key, value, while_held=Precondition(CLUSTER_KEY, 0))
+                    return
+                if monotonic() >= end_s:
+                    raise Unavailable("the new etcd has no majority yet")
                 await asyncio.sleep(_LOOK_S)
+            raise Unavailable("the rebuild was interrupted by a failed drive or by another node")
 
-    async def _serves(self) -> bool:
-        try:
-            await self._source.revision()
-        except Unavailable:
-            return False
-        return True
-
-    async def _fill(self, cluster: str, content: Mapping[str, bytes]) -> None:
-        """Write all items to the new etcd, the cluster ID last."""
-        source = RetryingControlStore(self._source)
-        keys = list(content)
-        for start in range(0, len(keys), _AT_ONCE):
-            part = keys[start : start + _AT_ONCE]
-            async with asyncio.timeout(_FOUNDING_S):
-                await asyncio.gather(*(source.put(key, content[key]) for key in part))
-        await source.put(CLUSTER_KEY, cluster.encode("ascii"), expected_revision=0)
-        name = await source.get(CLUSTER_KEY)
+        first, *items = content.items()
+        await put(*first)
+        for start in range(0, len(items), _AT_ONCE):
+            await gather(put(*item) for item in items[start : start + _AT_ONCE])
+        await put(CLUSTER_KEY, cluster.encode("ascii"))
+        name = await etcd.get(CLUSTER_KEY)
         if name is None or name.value.decode() != cluster:
             raise Unavailable(
                 "a node with empty directories has created another cluster in the meantime. Stop all nodes, move "

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import replace
+from functools import lru_cache
 from random import Random
 from typing import Final
 
@@ -41,6 +42,7 @@ _REJECTIONS: Final = ("unhealthy cluster", "not enough started members")
 _log = structlog.get_logger("objstore.cluster")
 
 
+@lru_cache(maxsize=1024)
 def node_address(text: str) -> NodeAddress:
     address = parse_address(text)
     return NodeAddress(address.host, address.port)

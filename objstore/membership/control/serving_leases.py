@@ -25,7 +25,13 @@ from objstore import timeouts
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.lease import WAIT_S, Lease
 from objstore.cluster.control.mirror_messages import Position
-from objstore.cluster.control.problems import LATE_MAJORITY, NO_LEASE, NO_MAJORITY
+from objstore.cluster.control.problems import (
+    LATE_MAJORITY,
+    NO_LEASE,
+    NO_MAJORITY,
+    UNCONFIRMED,
+    public_error,
+)
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import Write
 from objstore.cluster.nodes import REMOVED, NodeRecord
@@ -116,7 +122,10 @@ class ServingLeases:
     # --- changes
 
     async def propagate(self, _write: Write) -> None:
-        """Return when every node has applied all changes of the local mirror, or cannot serve without them."""
+        """Return when every node has applied all changes of the local mirror, or cannot serve without them.
+
+        Raises `Unavailable` if so few nodes have confirmed the changes that an automatic rebuild of etcd could miss them.
+        """
         position, loop = self._mirror.newest, asyncio.get_running_loop()
         ends_s = await self._etcd_leases()
         confirmed = {self._node_id}
@@ -139,7 +148,7 @@ class ServingLeases:
                 end_s = max((s for node, s in ends_s.items() if node not in confirmed), default=0)
                 left_s = end_s - self._now_s()
                 if left_s <= 0 and (not calls or self._is_majority(confirmed)):
-                    return
+                    break
                 if calls:
                     _, calls = await asyncio.wait(
                         calls,
@@ -150,9 +159,15 @@ class ServingLeases:
                     await asyncio.sleep(left_s)
         finally:
             await cancel_and_wait(calls)
+        if self._mirror.is_rebuilt_if_lost() and self._is_majority(
+            self._voters().keys() - confirmed
+        ):
+            raise public_error(UNCONFIRMED)
 
     async def _confirm(self, position: tuple[int, ...]) -> dict[str, float]:
         await self._mirror.reach(Position.of(position))
+        if self._mirror.fence > Position.of(position).recoveries:
+            raise public_error(UNCONFIRMED)  # The rebuilt etcd may lack the change.
         granted = self._outstanding()
         await self._apply_locally()
         return granted

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -24,37 +25,35 @@ from objstore.cluster.control.problems import (
     ROLLED_BACK,
     explained,
 )
-from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.view import ControlView
-from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import NODES
 from objstore.cluster.peers.peers import Peers
-from objstore.config.control_address import (
-    parse_control,
+from objstore.membership.control.auto_rebuild import AutoRebuild, RebuildSetting
+from objstore.membership.control.directory import (
+    ControlDirectory,
+    Member,
+    control_task,
+    mirror_file,
 )
-from objstore.config.settings import ClusterSettings
-from objstore.drives.control_mirror import FOLDER
-from objstore.membership.control.admission import Admission
-from objstore.membership.control.auto_rebuild import EtcdRebuild
-from objstore.membership.control.directory import ControlDirectory, control_task, mirror_file
-from objstore.membership.control.etcd_node import EtcdNode
-from objstore.membership.control.location import ControlLocation
+from objstore.membership.control.etcd_node import EtcdNode, NodeSetup, managed_etcd
 from objstore.membership.control.rebuild import Recovery
 from objstore.membership.control.removal import EtcdMembership, RemovedNodes
 from objstore.membership.control.repair import ControlRepair
 from objstore.membership.control.sync import PeerSync
-from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
+from objstore.model.errors import ControlStoreUnfit, OtherCluster, StorageFull, Unavailable
 from objstore.model.instant import Clock
-from objstore.model.names import NodeId
+from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.storage.scratch_folder import ScratchFolder
+from objstore.tasks import wait_for_event
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
 SPACE_CHECK_S: Final = 30.0
 _FULL_CHECK_S: Final = 2.0
+_FIRST_LOAD_S: Final = 2.0
 _ELECTION_S: Final = 14.0
 _REBOOT_S: Final = 600.0
 """An outage of etcd is routine for `_ELECTION_S`, or for this long while a stopped node or an etcd version explains it."""
@@ -69,8 +68,7 @@ class ClusterControl(NamedTuple):
     removed: RemovedNodes
     membership: EtcdMembership | None
     """None where nodes use an etcd of somebody else."""
-    missing: Callable[[], Awaitable[tuple[str, ...]]]
-    """Whose etcd would have to serve, so that any one machine can be lost."""
+    rebuild: AutoRebuild
     node: EtcdNode
     report_to: Callable[[Readiness], None]
     """Adds the checks and notices of the control store."""
@@ -80,78 +78,76 @@ class ClusterControl(NamedTuple):
 
 @asynccontextmanager
 async def open_cluster_control(
-    cluster: ClusterSettings,
-    peers: Peers,
-    location: ControlLocation,
-    program: EtcdProgram | None,
-    clock: Clock,
-    *,
-    had_part: bool,
+    setup: NodeSetup, peers: Peers, clock: Clock
 ) -> AsyncIterator[ClusterControl]:
-    """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster.
+    """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster."""
+    location, is_managed = setup.location, setup.external is None
+    jitter, setting = random.Random(), RebuildSetting()  # noqa: S311 - spreads retries
+    refusals: list[Exception] = []
 
-    `had_part` means that the node has held catalog replicas. It then knows that a cluster exists, even if etcd is empty.
-    """
-    node = EtcdNode(cluster, peers, had_part=had_part)
+    def on_fatal(error: Exception) -> None:
+        _log.error("cluster_control_ended", cause=str(error))
+        if isinstance(error, OtherCluster):
+            refusals.append(error)
+        else:
+            home.wake()  # The mirror continues on another drive.
+
+    def place(member: Member | None) -> ControlDirectory:
+        return ControlDirectory(control, location, following, member, temporary)
+
     async with AsyncExitStack() as stack:
-        named, node.program = parse_control(cluster.control), program
-        await (await stack.enter_async_context(node.process)).end()  # `ControlDirectory` starts it.
-        source = await stack.enter_async_context(
-            EtcdControlStore(named or node.etcd(), jitter=random.Random())  # noqa: S311 - spreads retries
+        enter = stack.enter_async_context
+        source = await enter(
+            EtcdControlStore(setup.external or managed_etcd(peers, setup.secrets), jitter=jitter)
         )
         temporary = None if location.mirror else await asyncio.to_thread(ScratchFolder)
-        directory = temporary.path if temporary else location.mirror or Path()
-        control = await _open_mirror(stack, directory, source, node)
-        if program is not None and location.member is not None:
-            node_id, folder = NodeId(peers.roster.node_id), location.member / FOLDER
-            node.admission = Admission(
-                RetryingControlStore(control), node_id, peers.address, folder
+        path = await asyncio.to_thread(
+            mirror_file, temporary.path if temporary else location.mirror or Path()
+        )
+        control = await enter(
+            EtcdMirror(
+                path, source, jitter=jitter, on_fatal=on_fatal, is_rebuilt_if_lost=setting.is_on
             )
-        removal = RemovedNodes(control, peers.roster.node_id, peers.address)
-        await stack.enter_async_context(control_task(removal.follow))
+        )
+        if is_managed:
+            control.raise_fence(await asyncio.to_thread(location.fence))
+            await setting.refresh(control)
         peers.control_position = lambda: tuple(control.position)
         repair = ControlRepair(source)
-        repair.register(peers.router)
         sync = PeerSync(
             control, peers.others, repair, lambda node: peers.watch.health(node) is Health.ALIVE
         )
-        sync.register(peers.router)
-        following = await stack.enter_async_context(control_task(sync.run))
-        health = ControlHealth(control, repair, source.check_space, None if named else node)
-        await stack.enter_async_context(control_task(health.watch_space))
-        home = node.home = ControlDirectory(
-            control, location, following, node if program else None, temporary
-        )
-        await stack.enter_async_context(home)
-        await stack.enter_async_context(control_task(home.run))
+        following = control_task(sync.run)
+        node = EtcdNode(setup, peers, control, place)
+        home = node.home
         recovery = Recovery(home, source, peers.others, clock, node.seat())
-        recovery.register(peers.router)
-        if named is None:
-            rebuild = EtcdRebuild(node, home, source, peers, recovery)
-            await stack.enter_async_context(control_task(rebuild.run).add(rebuild.settle))
-        await node.check_cluster(control)
-        membership = None if named else EtcdMembership(node.etcd())
+        rebuild = AutoRebuild(node, source, peers, recovery, setting)
+        removal = RemovedNodes(control, peers.roster.node_id, peers.address)
+        health = ControlHealth(
+            control, repair, source.check_space, node if is_managed else None, rebuild.notice
+        )
+        loops = control_task(home.run).add(removal.follow, health.watch_space)
+        if is_managed:
+            loops.add(rebuild.run, rebuild.settle, partial(_wake_on_changes, control, node))
+        await (await enter(node.process)).end()  # `home` starts it, and it stops last.
+        await enter(following)
+        await enter(home)
+        await enter(loops)
+        for handlers in (repair, sync, recovery):
+            handlers.register(peers.router)
+        await _check_cluster(control, refusals)
+        membership = EtcdMembership(node.etcd) if is_managed else None
         yield ClusterControl(
-            home,
-            removal,
-            membership,
-            node.missing,
-            node,
-            health.report_to,
-            repair.restored_buckets,
+            home, removal, membership, rebuild, node, health.report_to, repair.restored_buckets
         )
 
 
-async def _open_mirror(
-    stack: AsyncExitStack, directory: Path, source: EtcdControlStore, node: EtcdNode
-) -> EtcdMirror:
-    path, jitter = await asyncio.to_thread(mirror_file, directory), random.Random()  # noqa: S311 - spreads retries
-    control = node.control = EtcdMirror(path, source, jitter=jitter, on_fatal=node.note_failure)
-    control.on_wrong_etcd = source.forget_servers
-    await stack.enter_async_context(control)
-    if node.program is not None:
-        await stack.enter_async_context(control_task(_wake_on_changes, control, node))
-    return control
+async def _check_cluster(control: EtcdMirror, refusals: Sequence[Exception]) -> None:
+    """Refuse a start with the etcd of another cluster. One that does not respond soon is not waited for."""
+    if control.cluster and not await wait_for_event(control.loaded, _FIRST_LOAD_S) and refusals:
+        raise StartupError(
+            str(refusals[0]), next_step="set --control to the etcd of this node's cluster"
+        )
 
 
 async def _wake_on_changes(control: EtcdMirror, node: EtcdNode) -> None:
@@ -168,6 +164,7 @@ class ControlHealth:
         repair: ControlRepair,
         check_space: Callable[[], Awaitable[None]],
         node: EtcdNode | None = None,
+        rebuild_notice: Callable[[], str] = str,
     ) -> None:
         """`node` is None for an external etcd."""
         self._mirror = mirror
@@ -175,6 +172,7 @@ class ControlHealth:
         self._check_space = check_space
         self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if node else FULL_REMEDY_EXTERNAL)
         self._node = node
+        self._rebuild_notice = rebuild_notice
         self._outage_s = self._unexplained_s = 0.0
 
     def report_to(self, readiness: Readiness) -> None:
@@ -208,6 +206,8 @@ class ControlHealth:
             self._mirror.is_etcd_full = False
 
     def _etcd_notice(self) -> str:
+        if waiting := self._rebuild_notice():
+            return waiting
         problem = self._mirror.problem
         if problem is None:
             return self._full if self._mirror.is_etcd_full else ""

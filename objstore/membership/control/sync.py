@@ -190,8 +190,7 @@ class PeerSync:
         """Return whether the mirror now has all changes that the peer had."""
         mirror, position = self._mirror, Position.of(peer.control_position)
         if mirror.position.revision and position.recoveries > mirror.position.recoveries:
-            mirror.on_wrong_etcd()
-            mirror.reconnect()
+            mirror.raise_fence(position.recoveries)
             return False
         cursor = mirror.cursor()
         try:

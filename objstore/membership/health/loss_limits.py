@@ -140,8 +140,8 @@ def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _
     kept, reads, writes, older = [data], [data], [("data", _write_limit(state, kind))], [data]
     spared = () if kind == "drive_after_node" else _FAILOVER
     for group in state.voters:
-        name, mirrors = group.component, Quorum(group.mirrors, 1)
-        rebuilt = mirrors.limit(kind) if group.current and kind in _DRIVE_KINDS else -1
+        name = group.component
+        rebuilt = _rebuild_limit(group, kind) if kind in _DRIVE_KINDS else -1
         serving = max(rebuilt, serving_limit(group, kind))
         reads.append((name, max(serving, 0) if name in spared else serving))
         writes.append((name, max(rebuilt, serving_limit(group, kind, state.full))))
@@ -152,6 +152,14 @@ def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _
             kept.append((name, durable))
             older.append((name, max(durable, rebuilt, Quorum(group.current, 1).limit(kind))))
     return kept, reads, writes, older
+
+
+def _rebuild_limit(group: Voters, kind: Kind) -> int:
+    """Return the drives that can fail while most voters keep one, as a rebuild requires."""
+    drives = Counter(place.node for place in group.mirrors)
+    counts = sorted(drives[place.node] for place in group.current)
+    spare = len(counts) - group.majority() - (kind == "drive_after_node")
+    return sum(counts[: max(0, spare + 1)]) - 1
 
 
 def serving_limit(group: Voters, kind: Kind, full: Collection[str] = ()) -> int:

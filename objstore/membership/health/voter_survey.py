@@ -98,8 +98,8 @@ class ClusterSurvey:
     peers: Sequence[RemoteNode]
     etcd_members: Callable[[], Awaitable[Mapping[str, bool]]]
     """Returns whether each etcd member serves, by the address of its node. Empty for an external etcd."""
-    mirror_copies: Callable[[], int] = int
-    """Returns how many drives of a node hold the mirror from which the nodes rebuild etcd, or 0 if they do not."""
+    mirror_copies: Callable[[], Awaitable[int]] = lambda: asyncio.sleep(0, 0)
+    """Returns how many drives of a node hold the mirror from which the nodes rebuild etcd, or 0 if they would not."""
 
     def register(self, router: Router) -> None:
         async def has_repairs(_request: None) -> bool:
@@ -109,9 +109,10 @@ class ClusterSurvey:
         router.register(_QUEUE, lambda _: _short_queue(self.catalog))
 
     async def run(self) -> Survey:
-        statuses, members, error, queue = await asyncio.gather(
+        statuses, members, copies, error, queue = await asyncio.gather(
             self.replication.collect(),
             self.etcd_members(),
+            self.mirror_copies(),
             _control_error(self.control),
             self._queue(),
         )
@@ -136,7 +137,6 @@ class ClusterSurvey:
             if members.get(records[node].address)
         )
         if members:
-            copies = self.mirror_copies()
             mirrors = tuple(usable[r] for n in nodes for r in statuses[n].usable[:copies])
             voters.append(voting_group("etcd", len(members), serving)._replace(mirrors=mirrors))
         if error:

@@ -65,8 +65,10 @@ __all__ = [
     "record_address",
     "record_gateway",
     "secret_file",
+    "stop_for_late_drives",
 ]
 
+_MOUNT_CHECK_S: Final = 2.0
 _ENOUGH_NODES = 3
 """With this many storage nodes, writes continue after the loss of any one."""
 _ROOT_INODES: Final = frozenset({2, 128, 256})
@@ -107,6 +109,17 @@ def owner_of(directories: Sequence[Path], address: str = "") -> DriveOwner:
         *(f"{at}: a drive of node {one.node} of store {one.store}" for at, one in labels.items()),
         next_step="put each disk back into its node; `objstore-node cluster status` on another node lists the nodes",
     )
+
+
+async def stop_for_late_drives(directories: Sequence[Path], own: NodeId) -> None:
+    """Raise `StartupError` if a node that started without drives, and so with a new ID, gets the drives of another ID."""
+    while not (found := (await asyncio.to_thread(owner_of, directories)).node):  # noqa: ASYNC110 - a mount sends no event
+        await asyncio.sleep(_MOUNT_CHECK_S)
+    if found != own:
+        raise StartupError(
+            "the drives of this node were mounted after it had started", next_step="start it again"
+        )
+    await asyncio.Event().wait()
 
 
 def _nodes_at(address: str, directory: Path) -> list[NodeId]:

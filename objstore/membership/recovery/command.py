@@ -40,8 +40,8 @@ from objstore.membership.control.rebuild import (
     RECOVER,
     Recovered,
     fetch_saved,
-    is_named,
 )
+from objstore.membership.control.rebuild_rules import is_named
 from objstore.membership.health.diagnosis import Problem
 from objstore.membership.recovery.catalog_copies import (
     ShardLoss,

@@ -13,7 +13,7 @@ from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, reco
 from objstore.cluster.nodes import NODES, REMOVED, NodeRecord, decode_node
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
-from objstore.membership.control.rebuild import is_named
+from objstore.membership.control.rebuild_rules import is_named
 from objstore.membership.recovery.catalog_plan import CatalogPlan, plan_catalog
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS

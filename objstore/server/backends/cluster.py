@@ -82,7 +82,7 @@ from objstore.storage.timed_system import TimedSystem
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
 
-__all__ = ["open_cluster"]
+__all__ = ["open_cluster", "open_control_plane"]
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -182,13 +182,16 @@ class ClusterBackend(Backend):
         gather_from_nodes(peers.router, gateway.refused, peers.others)
 
     def _serve_tolerance(self) -> None:
+        async def mirror_copies() -> int:
+            return MIRROR_COPIES if await self.etcd.rebuild.is_possible() else 0
+
         survey = ClusterSurvey(
             self.control,
             self.catalog,
             self.node.replication_status,
             self.peers.others,
             self.etcd.node.member_states,
-            lambda: MIRROR_COPIES if self.control.is_rebuilt_if_lost else 0,
+            mirror_copies,
         )
         survey.register(self.peers.router)
         self.tolerance = ToleranceHandler(
@@ -199,7 +202,7 @@ class ClusterBackend(Backend):
             is_reduced=self.settings.s3.is_reduced,
         )
         self.peers.router.register(FAULT_TOLERANCE, lambda _: self.tolerance.report())
-        self.redundancy = RedundancyHandler(self.tolerance, self.etcd.missing)
+        self.redundancy = RedundancyHandler(self.tolerance, self.etcd.node.missing)
         self.redundancy.register(self.peers.router)
 
     def tolerance_handler(self) -> ToleranceHandler:
@@ -221,11 +224,11 @@ class ClusterBackend(Backend):
         return NodesView(self.peers.views, self.changes, self.redundancy.next_loss).operations()
 
 
-async def open_cluster(process: Process, settings: Settings) -> Backend:
-    """Join the cluster. Return when every metadata partition has a leader."""
-    secrets = _secrets(settings)
-    diagnosis = Diagnosis(process.readiness)
-    peers, etcd, owner = await join_cluster_node(process, settings, secrets[0], diagnosis.serve)
+async def open_control_plane(
+    process: Process, settings: Settings, secrets: Sequence[ClusterSecret], diagnosis: Diagnosis
+) -> tuple[Peers, ClusterControl, ServingLeases, DataDirectories]:
+    """Join the cluster, and register this node and its drives."""
+    peers, etcd, owner = await join_cluster_node(process, settings, secrets, diagnosis.serve)
     control = etcd.home.control
     leases = ServingLeases(
         owner.node, control, peers.others, lambda: peers.roster.records, boot_time_s
@@ -239,6 +242,16 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     await etcd.home.open(directories.listed)
     process.readiness.step = "joining etcd"
     await etcd.node.await_admission()
+    return peers, etcd, leases, directories
+
+
+async def open_cluster(process: Process, settings: Settings) -> Backend:
+    """Join the cluster. Return when every metadata partition has a leader."""
+    secrets, diagnosis = _secrets(settings), Diagnosis(process.readiness)
+    peers, etcd, leases, directories = await open_control_plane(
+        process, settings, secrets, diagnosis
+    )
+    control, retrying = etcd.home.control, RetryingControlStore(etcd.home.control)
     process.readiness.step = "opening the catalog"
     replicas = await open_catalog(
         process.stack, control, retrying, directories, peers, process.readiness

@@ -13,10 +13,11 @@ from pathlib import Path
 from objstore.cluster.cluster_time import ClusterTime, CorrectedClock
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
+from objstore.config.control_address import parse_control
 from objstore.config.nodes import own_node
 from objstore.config.settings import Settings
 from objstore.drives.control_mirror import FOLDER
-from objstore.membership.control.etcd_node import needed_program
+from objstore.membership.control.etcd_node import NodeSetup, needed_program
 from objstore.membership.control.location import locate_control
 from objstore.membership.control.store import ClusterControl, open_cluster_control
 from objstore.membership.joining.bootstrap import (
@@ -34,6 +35,7 @@ from objstore.membership.local.drives import (
     had_catalog_replica,
     name_without_disks,
     owner_of,
+    stop_for_late_drives,
 )
 from objstore.membership.nodes.gateways import deregister_gateway, keep_gateway_registered
 from objstore.membership.nodes.member_watch import MemberWatch
@@ -51,7 +53,7 @@ __all__ = ["join_cluster_node"]
 async def join_cluster_node(
     process: Process,
     settings: Settings,
-    secret: ClusterSecret,
+    secrets: Sequence[ClusterSecret],
     on_listening: Callable[[Peers], None] = lambda _peers: None,
 ) -> tuple[Peers, ClusterControl, DriveOwner]:
     """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any.
@@ -78,13 +80,14 @@ async def join_cluster_node(
         on_listening(peers)
         await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
+        if paths and not marked.node:
+            await process.start(partial(stop_for_late_drives, paths, node_id))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
         program = await needed_program(cluster, roster, location.member) if paths else None
         if standalone is not None and not await asyncio.to_thread(_has_begun, paths):
             await require_no_other(cluster, peers, standalone.store_id)
-        etcd = await stack.enter_async_context(
-            open_cluster_control(cluster, peers, location, program, clock, had_part=had_replica)
-        )
+        setup = NodeSetup(secrets, parse_control(cluster.control), program, location)
+        etcd = await stack.enter_async_context(open_cluster_control(setup, peers, clock))
         etcd.report_to(readiness)
         readiness.add_notice("etcd-member", etcd.node.notice)
         readiness.add_notice("removed", etcd.removed.notice)
@@ -96,7 +99,7 @@ async def join_cluster_node(
         await process.start(members.follow, is_vital=True)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
-        founder = Bootstrapper.of(settings, standalone, secret)
+        founder = Bootstrapper.of(settings, standalone, secrets[0])
         bootstrapper = founder if standalone or is_blank else None
         await begin_cluster(control, peers, cluster, bootstrapper)
         await expulsion.check()  # Before this node registers with a current control store.

@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from objstore.cluster.control.lease import LEASE_WORD
+from objstore.cluster.control.problems import UNCONFIRMED
 from objstore.cluster.control.view import Write
 from objstore.iam.directory import Directory
 from objstore.iam.records import PREFIX as IAM
@@ -75,8 +76,11 @@ async def propagate_from_main(
 
 async def propagate_through_main(main: Client, write: Write) -> None:
     """In a worker: let the main process do the waiting."""
-    with suppress(Unavailable):
+    try:
         await PROPAGATE.call(main, write)
+    except Unavailable as error:
+        if error.message == UNCONFIRMED:
+            raise
 
 
 def register_iam_wait(router: Router, directory: Directory) -> None:

@@ -109,6 +109,9 @@ class Ear:
             etcd.dump,
         )
 
+    def forget_servers(self) -> None:
+        """There is only one."""
+
     async def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:

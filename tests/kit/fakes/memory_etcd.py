@@ -99,6 +99,9 @@ class MemoryEtcd:
         self._change(key, None, stamp)
         return self.revision
 
+    def forget_servers(self) -> None:
+        """There is only one."""
+
     async def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:

@@ -50,6 +50,9 @@ class _Route:
             raise Unavailable("etcd did not answer in time")
         return await getattr(self._etcd, name)(*args, **kwargs)
 
+    def forget_servers(self) -> None:
+        """There is only one."""
+
     async def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:

@@ -68,6 +68,9 @@ class _Known:
         """See `Knowledge`."""
         return False
 
+    def fence(self) -> int:
+        return 0
+
     async def recoveries(self) -> int:
         """See `Knowledge`."""
         return 0

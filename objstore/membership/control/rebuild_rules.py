@@ -1,0 +1,180 @@
+"""The rules for a rebuild of etcd: `decide` for the nodes, and `judge` for an operator's `cluster recover`. Pure.
+
+A node is *present* if it responds with its recorded ID and a mirror. A node on empty volumes is not, because its real volumes may
+come back. A present node that is not out is a *witness*. The nodes rebuild etcd by themselves only if all of this holds:
+
+1. Most data nodes are witnesses. A client's change is acknowledged when half of them have it, so some witness has it.
+2. Every other data node is *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That covers
+   the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
+3. Half of the old etcd's voters are present and have a drive. They record that they left it, so it never has a quorum again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from objstore.cluster.control.mirror_messages import Position
+from objstore.cluster.etcd.initial_members import MemberReport
+from objstore.cluster.nodes import NodeRecord
+from objstore.model.errors import InvalidArgument
+
+__all__ = ["Decision", "EtcdView", "Evidence", "RecoveryState", "decide", "is_named", "judge"]
+
+
+class Evidence(msgspec.Struct, frozen=True, kw_only=True):
+    """What one node knows."""
+
+    node_id: str
+    member: MemberReport
+    position: tuple[int, ...]
+    fence: int
+    """The number of the newest rebuild that has begun."""
+    nodes: tuple[NodeRecord, ...]
+    """The nodes with drives, according to its mirror."""
+    settled: tuple[str, ...] = ()
+    unsettled: tuple[str, ...] = ()
+    """The IDs of the other nodes that have responded since this one started. They may have changes that it lacks."""
+    voters: tuple[str, ...] = ()
+    """The addresses of the etcd voters, as last seen while the `settled` nodes were offline."""
+
+
+class EtcdView(NamedTuple):
+    """What the deciding node has learned from etcd itself."""
+
+    serving: int | None
+    """The number of rebuilds before the etcd that has served a quorum read. None if none has."""
+    voters: Collection[str] | None
+    """None if no member can list them."""
+    size: int
+    """The number of members that the node records call for."""
+
+
+class Decision(NamedTuple):
+    """The result of `decide`."""
+
+    is_lost: bool
+    needed: Sequence[str]
+    """The addresses of the nodes without which a rebuild is not safe."""
+    founder: str
+    """The address of the node that must rebuild etcd now, or an empty string."""
+
+
+def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
+    """Decide on a rebuild from the evidence of the nodes that respond, by address."""
+    nodes = max(reports.values(), key=lambda each: Position.of(each.position).order).nodes
+    recorded = {node.node_id: node for node in nodes}
+    present = {
+        address: each
+        for address, each in reports.items()
+        if each.node_id in recorded and Position.of(each.position).revision
+    }
+    witnesses = {at: each for at, each in present.items() if recorded[each.node_id].is_data_node}
+    fence = max(each.fence for each in reports.values())
+    # A node that has missed the last rebuild knows nothing about the etcd that it created.
+    informed = [each for each in witnesses.values() if each.fence == fence]
+    able = {address for address, each in present.items() if each.member.has_drive}
+    needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
+        nodes, able, informed, etcd
+    )
+    is_lost = _is_lost(reports, etcd, fence)
+    founder = min(able & witnesses.keys(), default="") if is_lost and not needed else ""
+    return Decision(is_lost, sorted(needed), founder)
+
+
+def _missing_mirrors(
+    nodes: Sequence[NodeRecord], witnesses: Collection[Evidence], informed: Sequence[Evidence]
+) -> set[str]:
+    """Apply rules 1 and 2."""
+    heard = {each.node_id for each in witnesses}
+    absent = [node for node in nodes if node.is_data_node and node.node_id not in heard]
+    settled = {node for each in informed for node in each.settled}
+    settled -= {node for each in witnesses for node in each.unsettled}
+    is_majority = len(heard) > len(absent)
+    return {node.address for node in absent if not (is_majority and node.node_id in settled)}
+
+
+def _unfenced(
+    nodes: Sequence[NodeRecord], able: set[str], informed: Sequence[Evidence], etcd: EtcdView
+) -> set[str]:
+    """Apply rule 3 to every known list of voters. Without a list, any node may be a voter, also one that is out."""
+    known = [(set(v), len(v)) for v in (etcd.voters, *(each.voters for each in informed)) if v]
+    groups = known or [({node.address for node in nodes}, etcd.size)]
+    return {at for group, size in groups if 2 * len(group - able) > size for at in group - able}
+
+
+def _is_lost(reports: Mapping[str, Evidence], etcd: EtcdView, fence: int) -> bool:
+    if etcd.serving is not None and etcd.serving >= fence:
+        return False
+    if all(Position.of(each.position).recoveries < fence for each in reports.values()):
+        return True  # A rebuild was interrupted, and the nodes cannot return to the old etcd.
+    holders = {address: each.member for address, each in reports.items() if each.member.has_data}
+    if etcd.voters is not None:
+        return 2 * sum(voter in holders for voter in etcd.voters) <= len(etcd.voters)
+    if any(member.is_serving for member in holders.values()):
+        return False  # That member is only slow. It may be the only voter, as after a rebuild.
+    return 2 * sum(not member.is_joining for member in holders.values()) <= etcd.size
+
+
+class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
+    """The position of a node's mirror."""
+
+    address: str
+    cluster: str = ""
+    """Empty if the mirror is blank."""
+    revision: int = 0
+    has_etcd: bool = False
+    """Its etcd member has data that the installed version can open, and is at the address that the other members expect."""
+    generation: tuple[int, ...] = ()
+    """See `Position`. Releases up to 0.4.0 send neither this nor the following field."""
+    fence: int = 0
+
+
+def judge(
+    states: Sequence[RecoveryState],
+    silent: Collection[str],
+    lost: Collection[str],
+    *,
+    members_count: int,
+) -> None:
+    """Raise `InvalidArgument` if a rebuild would needlessly risk changes. Pure."""
+    known = {*silent, *(each.address for each in states)}
+    if strange := sorted(name for name in lost if not any(is_named(each, name) for each in known)):
+        raise InvalidArgument(
+            f"{_listed(strange)} is not a node of this cluster, which has {', '.join(sorted(known))}"
+        )
+    if wrong := [each.address for each in states if any(is_named(each.address, n) for n in lost)]:
+        raise InvalidArgument(f"{_listed(wrong)} responds, so it is not lost: omit its --without")
+    if missing := sorted(s for s in silent if not any(is_named(s, name) for name in lost)):
+        raise InvalidArgument(
+            f"no response from {_listed(missing)}, which may have changes that the other nodes lack. Start it, "
+            f"or if it is permanently lost, add {' '.join(f'--without {each}' for each in missing)}"
+        )
+    whole = [each.address for each in states if each.has_etcd]
+    if 2 * len(whole) > members_count:
+        raise InvalidArgument(
+            f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
+            "If the data is damaged, stop these nodes, move cluster/etcd out of their directories, and start them"
+        )
+    clusters = sorted({each.cluster for each in states if each.cluster})
+    if not clusters:
+        raise InvalidArgument(
+            "no node has a copy of the control store. Stop the nodes, "
+            "run `objstore-node cluster control-store load FILE DIR` on one, "
+            "and start them again"
+        )
+    if len(clusters) > 1:
+        raise InvalidArgument(
+            f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
+        )
+
+
+def is_named(address: str, name: str) -> bool:
+    """Return whether an operator's `name` is this address, with or without the port."""
+    return name in {address, address.rpartition(":")[0]}
+
+
+def _listed(names: Sequence[str]) -> str:
+    return " and ".join(names)
