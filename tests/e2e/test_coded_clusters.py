@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.config import Config
 
+from objstore.membership.recovery.catalog_copies import survey_node
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CODES, CodedCluster, scheme_of
 from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
@@ -110,6 +111,21 @@ def lose_drive(cluster, directory):
 def recover(cluster, *, says):
     done = cluster.ask("recover", "--without", cluster.peer_address(2))
     assert says in done.stdout + done.stderr, done
+    return done.stdout
+
+
+def wait_for_unavailable_count(cluster):
+    """Wait until the status counts the partitions that lack most of their catalog files, and return their number."""
+    logs = {}
+    for node in cluster.processes:
+        logs |= survey_node("", "", cluster.directories(node)).logs
+    voters = {p: end.membership.voters for ends in logs.values() for p, end in ends.items()}
+    count = sum(2 * len(logs.keys() & each) <= len(each) for each in voters.values())
+    text = f" {count} of {len(voters)} catalog partitions are unavailable"
+    wait_until(
+        lambda: cluster.ask("status").stdout, text, accept=lambda out: text in out, every_s=1
+    )
+    return count
 
 
 @pytest.mark.parametrize(
@@ -136,12 +152,13 @@ def test_the_default_outlasts_an_outage_and_then_a_lost_node_and_drive(
         lose_node(cluster, 2)
         lose_drive(cluster, lost)
         recover(cluster, says="replace it with an empty one")  # This rebuilds etcd if necessary.
+        count = wait_for_unavailable_count(cluster)
         cluster.changed[1] = [
             *(one for one in cluster.directories(1) if one != lost),
             folder / "new",
         ]
         cluster.restart(1)
-        recover(cluster, says="MAY BE MISSING")
+        assert f" {count} metadata partition" in recover(cluster, says="MAY BE MISSING")
         cluster.verify()
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
+from objstore.consensus.quorum import has_majority
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
@@ -65,6 +66,8 @@ class NodeHost(ReplicaHost):
         self.clock: Callable[[], float] = monotonic
         self._down: dict[NodeId, float] = {}
         """The nodes that are down, and since when."""
+        self.remote_in_service: Callable[[], Collection[ReplicaId]] = self._on_running_nodes
+        """Returns the working replicas of other nodes. The default serves until their drives are known."""
         self._resigned: dict[tuple[ReplicaId, PartitionId], dict[Epoch, float]] = {}
         """For each local replica and partition, the epoch and time of its last request to give up leadership due to damage."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
@@ -213,14 +216,16 @@ class NodeHost(ReplicaHost):
         return tuple(sorted(self._down))
 
     def served_with_quorum(self) -> tuple[PartitionId, ...]:
-        """Return the partitions that this node leads and serves, and in which most voters are on nodes that are up."""
-        if not self._down:
-            return tuple(self._serving)
-        return tuple(
-            partition
-            for partition in self._serving
-            if 2 * len(self._offline(voters := self._voters[partition].voters)) < len(voters)
-        )
+        """Return the partitions that this node serves, and in which a majority of the voters is in service.
+
+        A leader keeps its role when the drives of its followers fail, but it can commit nothing.
+        """
+        online = {*self._stores, *self.remote_in_service()}
+        return tuple(p for p in self._serving if has_majority(self._voters[p].voters, online))
+
+    def _on_running_nodes(self) -> Collection[ReplicaId]:
+        nodes = self._map.nodes - {self._node_id, *self._down}
+        return {replica for node in nodes for replica in self._map.replicas_on(node)}
 
     def _offline(self, replicas: Collection[ReplicaId]) -> tuple[ReplicaId, ...]:
         if not self._down:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from typing import Final
 
 from objstore.consensus import ChangeKind, Membership, MembershipChange, ReplicaId
+from objstore.consensus.quorum import has_majority
 from objstore.model.names import PartitionId
 
 __all__ = [
@@ -112,8 +113,4 @@ def with_majority_in(
     members_of: Mapping[PartitionId, Membership], replicas: Collection[ReplicaId]
 ) -> frozenset[PartitionId]:
     """Return the partitions in which a majority of the voters is among the given replicas."""
-    return frozenset(
-        partition
-        for partition, members in members_of.items()
-        if 2 * sum(voter in replicas for voter in members.voters) > len(members.voters)
-    )
+    return frozenset(p for p, each in members_of.items() if has_majority(each.voters, replicas))

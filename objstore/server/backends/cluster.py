@@ -119,7 +119,7 @@ class ClusterBackend(Backend):
         return self.node.host
 
     def replica_statistics(self) -> ReplicaStatistics:
-        return self.node.host.statistics(set(map(ReplicaId, self.drives.remote_in_service())))
+        return self.node.host.statistics(self.node.host.remote_in_service())
 
     def is_catalog_balanced(self) -> bool:
         return self.node.coordination.driver.is_balanced
@@ -246,6 +246,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
     await drives.poll()
+    replicas.node.host.remote_in_service = lambda: set(map(ReplicaId, drives.remote_in_service()))
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))
 
