@@ -139,6 +139,7 @@ class DataDirectories:
         self.is_replicated = plan.is_replicated
         """Whether the catalog is replicated across drives. Otherwise its only copy is in the first data directory."""
         self.is_live_copy = plan.is_live_copy
+        self.was_interrupted = plan.was_interrupted
         self.is_new = plan.is_bootstrap
         """Whether this is the first server start, which creates the object store."""
         self._plan = plan

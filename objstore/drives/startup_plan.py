@@ -175,6 +175,8 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     """The last known path of each drive that belongs to this node but was not found in any configured directory."""
     is_live_copy: bool = False
     """Whether all known drives that were found are copies made while the server was running. Such copies may lack objects."""
+    was_interrupted: bool = False
+    """Whether a drive has no record of a clean shutdown."""
 
 
 def decide(
@@ -202,6 +204,7 @@ def decide(
         places=places,
         unlisted=unlisted,
         is_live_copy=all(_is_live_copy(s) for s in probes if s.drive in known.members),
+        was_interrupted=not all(s.is_closed for s in probes),
     )
     if known.is_replicated:
         _require_majorities(probes, known, places)

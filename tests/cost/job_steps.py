@@ -8,6 +8,7 @@ from objstore.clock import SystemClock
 from objstore.jobs.job import Job, JobState
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.jobs.rewrap import start_rewrap
+from objstore.membership.local.drive_rollback import RollbackCheck
 from objstore.metadata.state_machine.commands import DropSnapshot
 from objstore.service.lost_data import LostData
 from tests.cost.filled_store import FilledStore
@@ -28,6 +29,10 @@ _INVENTORY = (
 def measure_jobs(meter: Meter, store: FilledStore) -> None:
     jobs = {job.name: job for job in store.jobs}
     lifecycle = jobs.pop("lifecycle")
+    backend = store.backend
+    backend.directories.was_interrupted = True
+    parts = backend.control, backend.catalog, backend.drives, backend.rings, backend.directories
+    _measure(meter, store, RollbackCheck(*parts), "")
     _request_work(store)
     for job in jobs.values():
         _measure(meter, store, job, "")

@@ -1,11 +1,13 @@
-"""`cluster recover` on real processes, after two of three nodes are lost."""
+"""Recovery on real processes: from the rollback of a node, and with `cluster recover` after two of three nodes are lost."""
 
 from __future__ import annotations
 
 import json
 import os
 import shutil
+import signal
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 
@@ -43,19 +45,43 @@ def assert_expelled(cluster, *nodes):
         assert "Traceback" not in output
 
 
+def wait_until_complete(cluster):
+    wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "complete copies")
+
+
+@contextmanager
+def rolled_back_in_a_power_failure(cluster, node):
+    """The node loses the writes of the block, and no other node remembers what it has acknowledged."""
+    (directory,), group = cluster.directories(node), cluster.processes[node].pid
+    os.killpg(group, signal.SIGSTOP)
+    try:
+        snapshot = shutil.copytree(directory, directory.with_name("snapshot"), symlinks=True)
+    finally:
+        os.killpg(group, signal.SIGCONT)
+    yield
+    wait_until_complete(cluster)
+    cluster.kill(*cluster.nodes)
+    shutil.rmtree(directory)
+    snapshot.rename(directory)
+    cluster.start_all()
+    wait_until_complete(cluster)
+    wait_until_redundant(cluster)
+    assert [each for each in cluster.nodes if "node_rolled_back" in cluster.log(each)] == [node]
+
+
 def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     bodies = {"inline": b"small", "extent": os.urandom(700_000)}
     client = cluster.client(0, attempts=10)
     client.create_bucket(Bucket="photos")
-    for key, body in bodies.items():
-        client.put_object(Bucket="photos", Key=key, Body=body)
+    with rolled_back_in_a_power_failure(cluster, 0):
+        for key, body in bodies.items():
+            client.put_object(Bucket="photos", Key=key, Body=body)
 
     def assert_readable(node):
         reader = cluster.client(node, attempts=10)
         for key, body in bodies.items():
             assert reader.get_object(Bucket="photos", Key=key)["Body"].read() == body
 
-    wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "complete copies")
     without = [f"--without={cluster._address(node, 2)}" for node in (1, 2)]
     refused = cluster.cluster_command(0, "recover", *without)
     assert (refused.returncode, "responds" in refused.stderr) == (2, True), refused

@@ -49,6 +49,7 @@ from objstore.membership.joining.auto_encryption import record_auto_encryption
 from objstore.membership.joining.root_keys import record_root_key, shared_root_keys
 from objstore.membership.joining.standalone_migration import forget_control
 from objstore.membership.local.catalog import open_catalog
+from objstore.membership.local.drive_rollback import RollbackCheck
 from objstore.membership.local.drives import (
     DriveOwner,
     open_local_drives,
@@ -280,6 +281,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
             ),
             EtcdMembersJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
+            RollbackCheck(control, replicas.node.catalog, drives, rings, directories),
         ],
         notices=_notices(directories, differences, etcd.removed.notice()),
         peers=peers,
