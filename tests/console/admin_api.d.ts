@@ -741,6 +741,7 @@ declare namespace Api {
     text: string;
     nodes: Array<string>;
     is_blocking: boolean;
+    severity: "error" | "loss" | "outage" | "skipped" | "unknown" | "warning";
   };
   type PublicGrant = {
     audience: "anonymous" | "authenticated";

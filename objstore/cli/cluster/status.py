@@ -26,7 +26,7 @@ from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.membership.control.etcd_node import ETCD_VERSIONS
 from objstore.membership.health.diagnosis import PROBLEMS, Problem, attempt
 from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE
-from objstore.membership.health.redundancy import SAFETY, line_of
+from objstore.membership.health.redundancy import SAFETY
 from objstore.membership.health.report import HEALTH, HealthChecks, HealthReport
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client
@@ -44,9 +44,6 @@ __all__ = [
 
 
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE", "ETCD")
-_NO_VERDICT: Final = (
-    "Fault tolerance is unknown: this node is not ready, or did not respond in time."
-)
 
 
 class ClusterStatus(HealthReport, frozen=True, kw_only=True):
@@ -85,20 +82,7 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
         if self.fault_tolerance is not None:
             yield from self.fault_tolerance.lines()
         if self.nodes or self.safety:  # Only a cluster has these.
-            yield self._verdict()
-
-    def _verdict(self) -> str:
-        safety, report = self.safety, self.fault_tolerance
-        if safety is None:
-            return _NO_VERDICT
-        if report is not None and report.tolerance > 1 and safety.is_whole:
-            limits = (of.nodes for of in (report.no_data_loss, report.reads, report.writes))
-            if all(limit is not None and limit.count > 1 for limit in limits):
-                return f"Any two {'more ' if safety.is_missing_some else ''}machines can be lost."
-        is_failing = report is not None and report.writes.drives.count < 0
-        if is_failing and msgspec.structs.replace(safety, is_writable=True).is_whole:
-            return "Large objects cannot be written now: too few nodes have working drives and free space."
-        return line_of(safety)
+            yield self.node_loss_verdict()
 
 
 def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:

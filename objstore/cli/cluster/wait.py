@@ -18,7 +18,7 @@ from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.cluster.status import query_health
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.jobs.rebalance_progress import loss_advice
-from objstore.membership.health.diagnosis import DRIVE_HEALING, UNKNOWN
+from objstore.membership.health.diagnosis import DRIVE_HEALING, UNRECOVERABLE
 from objstore.membership.health.redundancy import Redundancy, line_of
 from objstore.membership.health.report import HealthReport
 from objstore.membership.nodes.changes import CHANGE, ChangeRequest
@@ -76,18 +76,16 @@ def wait_until_settled(
 
 async def _unsettled(node: Client) -> str:
     status = await query_health(node)
-    if offline := status.problem("nodes"):
-        return offline.text
-    if blocking := next((problem for problem in status.problems if problem.is_blocking), None):
-        return f"{', '.join(blocking.nodes)} is not ready: {blocking.text}"
-    unknown = status.problem(UNKNOWN)
+    if error := status.with_severity("error"):
+        return f"{', '.join(error.nodes)} is not ready: {error.text}" if error.nodes else error.text
+    unknown = status.with_severity("unknown")
     if unknown or status.safety is None:
         return unknown.text if unknown else "the node is still starting"
     plan = await CHANGE.call(node, ChangeRequest(is_trial=True))
     if not plan.is_in_place:
         move = plan.move
         if move and move.ring_version == plan.ring_version and move.has_only_lost:
-            if status.problem("scrub") or move.superseded:
+            if status.problem(UNRECOVERABLE) or move.superseded:
                 return DataLoss(loss_advice(move))
             return "the rebalance retries the objects that were unrecoverable"
         if obstacle := status.problem(*_OBSTACLES):
@@ -111,7 +109,7 @@ def _degraded(status: HealthReport, safety: Redundancy) -> str:
 
 def _outcome(status: HealthReport) -> str:
     """Return the result for a cluster that leaves nothing to wait for."""
-    if loss := status.problem("scrub"):
+    if loss := status.problem(UNRECOVERABLE):
         return DataLoss(loss.text)
     is_repaired = status.fault_tolerance is not None and not status.fault_tolerance.is_lower_bound
     return "" if is_repaired else RepairsPossible()

@@ -6,7 +6,7 @@ import asyncio
 import hmac
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -29,10 +29,11 @@ __all__ = [
     "NODE_CHECK_S",
     "PROBLEMS",
     "UNKNOWN",
-    "UNSUPPORTED",
+    "UNRECOVERABLE",
     "Diagnosis",
     "NodeCondition",
     "Problem",
+    "Severity",
     "attempt",
     "drive_problems",
     "no_response",
@@ -41,6 +42,28 @@ __all__ = [
 ]
 
 T = TypeVar("T")
+Severity: TypeAlias = Literal["skipped", "unknown", "warning", "error", "loss", "outage"]
+
+DRIVE_HEALING: Final = "drive-healing"
+"""The name of a drive's problem while its contents are moving, or will move without an operator."""
+LINKS: Final = "links"
+"""The name of the problem of nodes that cannot reach some of the others."""
+UNKNOWN: Final = "unknown"
+"""The name of the problem that stands for a check which could not be made."""
+UNSUPPORTED: Final = "unsupported"
+"""Likewise, if the node lacks the check, because it is still starting or runs an older release."""
+UNRECOVERABLE: Final = "scrub"
+"""The name of the problem of objects that cannot be repaired."""
+_SEVERITIES: Final[Mapping[str, Severity]] = {
+    UNSUPPORTED: "skipped",
+    UNKNOWN: "unknown",
+    "nodes": "error",
+    UNRECOVERABLE: "loss",
+    "data": "loss",
+    "reads": "outage",
+    "writes": "outage",
+}
+"""The problems that are no warnings. They are listed by name, because notices and older releases carry no severity."""
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +76,14 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses of the nodes that have it. Empty for a problem of the whole cluster."""
     is_blocking: bool = False
     """These nodes are not ready because of it."""
+    severity: Severity = "warning"
+    """`skipped`: the node lacks a check. `unknown`: a check failed. `warning`: something needs attention. `error`: a node is
+    offline or not ready. `loss`: data is or may be lost. `outage`: requests fail."""
+
+    def __post_init__(self) -> None:
+        if self.severity == "warning":
+            severity = _SEVERITIES.get(self.name, "error" if self.is_blocking else "warning")
+            msgspec.structs.force_setattr(self, "severity", severity)
 
 
 class NodeCondition(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,14 +97,6 @@ class NodeCondition(msgspec.Struct, frozen=True, kw_only=True):
     """The notices whose cause is not on this node."""
 
 
-DRIVE_HEALING: Final = "drive-healing"
-"""The name of a drive's problem while its contents are moving, or will move without an operator."""
-LINKS: Final = "links"
-"""The name of the problem of nodes that cannot reach some of the others."""
-UNKNOWN: Final = "unknown"
-"""The name of the problem that stands for a check which could not be made."""
-UNSUPPORTED: Final = "unsupported"
-"""Likewise, if the node lacks the check, because it is still starting or runs an older release."""
 NODE_CHECK_S: Final = 5.0
 _CHECK_S: Final = 10.0
 PROBLEMS: Final = Method[None, list[Problem]]("cluster.problems", 10.0)

@@ -12,8 +12,8 @@ import msgspec
 from objstore.cluster.feature_level import LevelStatus
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.heal_progress import HealingStatus
-from objstore.membership.health.diagnosis import LINKS, UNKNOWN, UNSUPPORTED, Problem, attempt
-from objstore.membership.health.redundancy import Redundancy
+from objstore.membership.health.diagnosis import LINKS, UNRECOVERABLE, Problem, Severity, attempt
+from objstore.membership.health.redundancy import Redundancy, line_of
 from objstore.model.fault_tolerance import FaultTolerance
 from objstore.model.plural import counted
 from objstore.rpc.method import Method
@@ -30,7 +30,6 @@ _FAILING: Final = {
     "writes": "some writes fail",
 }
 """The problem for each guarantee of the fault tolerance report, if it does not hold now."""
-_UNCHECKED: Final = frozenset({UNKNOWN, UNSUPPORTED})
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,13 +52,29 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     def problem(self, *names: str) -> Problem | None:
         return next((one for one in self.problems if one.name in names), None)
 
+    def with_severity(self, *severities: Severity) -> Problem | None:
+        return next((one for one in self.problems if one.severity in severities), None)
+
     def is_healthy(self) -> bool:
         return self.health in {"healthy", "healing"}
 
     def is_ready(self) -> bool:
         """Return whether all nodes respond and are ready, reads and writes work, and no check has failed."""
-        is_blocked = any(one.is_blocking for one in self.problems)
-        return not is_blocked and not self.problem("nodes", "reads", "writes", UNKNOWN)
+        return not self.with_severity("unknown", "error", "outage")
+
+    def node_loss_verdict(self) -> str:
+        """Say how many nodes a cluster can lose now. Scripts wait for the exact text."""
+        safety, report = self.safety, self.fault_tolerance
+        if safety is None:
+            return "Fault tolerance is unknown: this node is not ready, or did not respond in time."
+        if report is not None and report.tolerance > 1 and safety.is_whole:
+            limits = (of.nodes for of in (report.no_data_loss, report.reads, report.writes))
+            if all(limit is not None and limit.count > 1 for limit in limits):
+                return f"Any two {'more ' if safety.is_missing_some else ''}machines can be lost."
+        is_failing = report is not None and report.writes.drives.count < 0
+        if is_failing and msgspec.structs.replace(safety, is_writable=True).is_whole:
+            return "Large objects cannot be written now: too few nodes have working drives and free space."
+        return line_of(safety)
 
 
 HEALTH: Final = Method[None, HealthReport]("cluster.health", 25.0)
@@ -110,13 +125,13 @@ class HealthChecks:
 def conclude(report: HealthReport) -> HealthReport:
     """Add the problems that follow from the other fields, and the verdict. Pure."""
     problems = list(_problems(report))
-    names = {one.name for one in problems}
+    severities = {one.severity for one in problems}
     blocked = {node for one in problems if one.is_blocking for node in one.nodes or ("",)}
     health: Health
-    if names & {*_FAILING, "scrub"} or len(blocked) >= max(1, len(report.nodes)):
+    if severities & {"loss", "outage"} or len(blocked) >= max(1, len(report.nodes)):
         health = "failing"
-    elif names:
-        health = "degraded" if names - _UNCHECKED else "unknown"
+    elif severities:
+        health = "degraded" if severities & {"warning", "error"} else "unknown"
     else:
         is_moving = report.fault_tolerance and report.fault_tolerance.is_lower_bound
         health = (
@@ -130,14 +145,14 @@ def _problems(report: HealthReport) -> Iterator[Problem]:
     if offline:
         yield Problem(name="nodes", text=f"no response from {', '.join(offline)}")
     for one in report.problems:
-        is_silent = one.name == UNKNOWN and one.nodes and one.nodes[0] in offline
+        is_silent = one.severity == "unknown" and one.nodes and one.nodes[0] in offline
         is_explained = is_silent or (one.name == LINKS and offline)
         # Each node caches its own count of unrecoverable objects, so the current count replaces those.
-        if not is_explained and not (one.name == "scrub" and report.healing):
+        if not is_explained and not (one.name == UNRECOVERABLE and report.healing):
             yield one
     if report.healing and (count := report.healing.unrecoverable):
         text = f"{counted(count, 'damaged object')} cannot be repaired; `objstore-node scrub list` shows which"
-        yield Problem(name="scrub", text=text)
+        yield Problem(name=UNRECOVERABLE, text=text)
     if tolerance := report.fault_tolerance:
         guarantees = tolerance.no_data_loss, tolerance.reads, tolerance.writes
         for (name, text), limits in zip(_FAILING.items(), guarantees, strict=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import fields, replace
 
+import msgspec
 import pytest
 
 from objstore.cluster.peers.peer import NodeView
@@ -78,3 +79,24 @@ def test_a_node_that_is_down_is_one_problem_and_a_cut_link_between_others_is_not
         nodes = [*NODES, NodeView(address="c", state=state)]
         report = conclude(HealthReport(nodes=nodes, problems=[cut, silent]))
         assert (report.health, [one.name for one in report.problems]) == ("degraded", names)
+
+
+@pytest.mark.parametrize(
+    ("severity", "released_name", "health", "is_ready"),
+    [
+        ("skipped", "unsupported", "unknown", True),
+        ("unknown", "unknown", "unknown", False),
+        ("warning", "drive", "degraded", True),
+        ("error", "nodes", "degraded", False),
+        ("loss", "scrub", "failing", True),
+        ("loss", "data", "failing", True),
+        ("outage", "reads", "failing", False),
+    ],
+)
+def test_the_severity_decides_and_follows_from_the_name_for_an_older_node(
+    severity, released_name, health, is_ready
+):
+    report = conclude(HealthReport(problems=[Problem(name="new", text="", severity=severity)]))
+    assert (report.health, report.is_ready()) == (health, is_ready)
+    released = msgspec.msgpack.encode({"name": released_name, "text": ""})
+    assert msgspec.msgpack.decode(released, type=Problem).severity == severity
