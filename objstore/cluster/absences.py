@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import ABSENT_DRIVES, ABSENT_NODES
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import Unavailable
@@ -28,10 +29,6 @@ __all__ = [
     "AbsenceTimer",
     "read_absences",
 ]
-
-ABSENT_NODES: Final = "absences/nodes/"
-ABSENT_DRIVES: Final = "absences/drives/"
-"""Key prefixes. The ID of the node or the drive follows."""
 
 
 class Absence(Struct, frozen=True, array_like=True):

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import CAPACITIES
 from objstore.cluster.control.store import ControlStore
 from objstore.model.names import DriveId
 from objstore.model.versioned import RecordCodec
@@ -22,7 +23,6 @@ __all__ = [
     "sum_filesystems",
 ]
 
-CAPACITIES: Final = "capacities/"
 _GROWN: Final = 1.05
 _SHRUNK: Final = 0.75
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, TypeAlias
 
+from objstore.cluster.control.keys import DRIVE_MARKS
 from objstore.cluster.control.store import ControlStore
 from objstore.model.names import DriveId
 
@@ -22,8 +23,7 @@ __all__ = [
     "write_mark",
 ]
 
-MARKS: Final = "drive-marks/"
-"""Key prefix of the marks. The drive ID follows it."""
+MARKS: Final = DRIVE_MARKS
 CATALOG: Final = "catalog"
 """The drive is offline, and its catalog replicas move to other drives."""
 OUT: Final = "out"
@@ -35,16 +35,16 @@ Marks: TypeAlias = Mapping[DriveId, str]
 
 
 async def read_marks(control: ControlStore) -> dict[DriveId, str]:
-    items = await control.list(MARKS)
-    return {DriveId(item.key.removeprefix(MARKS)): item.value.decode() for item in items}
+    items = await control.list(DRIVE_MARKS)
+    return {DriveId(item.key.removeprefix(DRIVE_MARKS)): item.value.decode() for item in items}
 
 
 async def write_mark(control: ControlStore, drive: DriveId, mark: str) -> None:
     """Store a drive's mark. An empty one returns the drive to the rings."""
     if mark:
-        await control.put(MARKS + drive, mark.encode())
+        await control.put(DRIVE_MARKS + drive, mark.encode())
     else:
-        await control.delete(MARKS + drive)
+        await control.delete(DRIVE_MARKS + drive)
 
 
 async def keep_retired(control: ControlStore, former: DriveId, drive: DriveId) -> None:

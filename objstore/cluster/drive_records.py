@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import DRIVES, RUNS
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.names import DriveId, NodeId
 
@@ -21,11 +21,6 @@ __all__ = [
     "same_directory",
     "slot_of",
 ]
-
-DRIVES: Final = "drives/"
-"""Key prefix of the drive records. The drive ID follows it."""
-RUNS: Final = "runs"
-"""Control store key of the `Runs` record, which counts server starts."""
 
 
 class DriveRecord(msgspec.Struct, frozen=True):

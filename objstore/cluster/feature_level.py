@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 import structlog
 
+from objstore.cluster.control.keys import LEVEL_KEY, NEW_CLUSTER_KEY
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
 from objstore.cluster.nodes import REMOVED, list_nodes, record_node
 from objstore.model.errors import InvalidArgument, UpgradeIncomplete
@@ -44,9 +45,6 @@ __all__ = [
     "register_feature_level",
 ]
 
-LEVEL_KEY: Final = "level"
-NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""A control store key that marks a cluster as never upgraded. A node deletes it when its supported feature level changes."""
 
 _log = structlog.get_logger("objstore.cluster")
 

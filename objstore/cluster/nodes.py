@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import NODES
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.names import NodeId, Zone
 from objstore.model.versioned import RecordCodec
@@ -30,9 +31,6 @@ __all__ = [
     "record_role",
     "zones_of",
 ]
-
-NODES: Final = "nodes/"
-"""Key prefix of the node records. The node ID follows it."""
 
 
 GATEWAY: Final = "gateway"

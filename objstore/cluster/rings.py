@@ -7,10 +7,10 @@ ring and decides again whether a change is still needed.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final
 
 import structlog
 
+from objstore.cluster.control.keys import BALANCED_RING, DATA_RINGS, METADATA_RINGS
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import ObjstoreError, check
 from objstore.placement import Ring, validate, validate_change
@@ -30,11 +30,6 @@ __all__ = [
     "ring_version",
 ]
 
-DATA_RINGS: Final = "rings/data/"
-METADATA_RINGS: Final = "rings/metadata/"
-"""The control store key prefix of the metadata ring's versions. Each key ends with the zero-padded version number."""
-BALANCED_RING: Final = "data/in-place"
-"""The control store key that records the last completed rebalance. Its value is the data ring version of that rebalance."""
 _log = structlog.get_logger("objstore.rings")
 
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from objstore.cluster.control.keys import DRIVE_TOLERANCE_KEY, TOLERANCE_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, STORAGE, NodeRecord
@@ -41,8 +42,6 @@ __all__ = [
     "store_tolerance",
 ]
 
-TOLERANCE_KEY: Final = "tolerance"
-DRIVE_TOLERANCE_KEY: Final = "drive-tolerance"
 DRIVES_MIN: Final = 6
 """The number of drives from which drive tolerance 2 takes effect."""
 

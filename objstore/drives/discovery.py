@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import apsw
 import msgspec
 
+from objstore.cluster.control.keys import MEMBERS_KEY, TERM_KEY
 from objstore.cluster.control.reader import CACHE_KIB, ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
@@ -223,7 +224,7 @@ async def read_remote_control(control: ControlStore) -> ControlCopy:
 
 
 def _read_copy(reader: ControlReader) -> ControlCopy:
-    keys = "control/term", "control/members", RUNS, CLUSTER_KEY
+    keys = TERM_KEY, MEMBERS_KEY, RUNS, CLUSTER_KEY
     term, members, runs, cluster = map(reader.get, keys)
     control = () if members is None else msgspec.json.decode(members.value, type=tuple[str, ...])
     return ControlCopy(

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
+from objstore.cluster.control.keys import FOUNDED
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.ring_builder import local_metadata_ring
@@ -30,7 +31,6 @@ from objstore.placement import METADATA_PARTITIONS, Ring
 __all__ = ["NodeReplicas"]
 
 _STANDALONE: Final = NodeId("")
-_BOOTSTRAPPED: Final = "metadata/founded"
 
 
 class NodeReplicas(ReplicaStores):
@@ -62,7 +62,7 @@ class NodeReplicas(ReplicaStores):
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the catalog file on each online drive, and assign partition leaders. The drives in `fresh` get a new file."""
         await self.place([data_dir.drive_id for data_dir in data_dirs])
-        is_bootstrapped = await self._control.get(_BOOTSTRAPPED) is not None
+        is_bootstrapped = await self._control.get(FOUNDED) is not None
         stores = {
             data_dir.drive_id: store
             for data_dir in data_dirs
@@ -119,7 +119,7 @@ class NodeReplicas(ReplicaStores):
 
         When an unreplicated catalog becomes replicated, the drive that already holds a partition starts as its only voter.
         """
-        if await self._control.get(_BOOTSTRAPPED) is not None:
+        if await self._control.get(FOUNDED) is not None:
             return
         ring = self._ring
         initial = {
@@ -135,7 +135,7 @@ class NodeReplicas(ReplicaStores):
         for drive, store in stores.items():
             local = {p: m for p, m in initial.items() if m.is_voter(ReplicaId(drive))}
             await store.bootstrap(local)
-        await self._control.put(_BOOTSTRAPPED, b"1")
+        await self._control.put(FOUNDED, b"1")
 
 
 def _replicas(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:

@@ -24,6 +24,7 @@ import apsw
 import structlog
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import FINGERPRINT_KEY, IAM
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.config.root_keys import STORE_KEY_FILE
@@ -32,7 +33,6 @@ from objstore.config.text import decode, plain
 from objstore.iam.records import (
     ACCOUNTS,
     ENTITIES,
-    PREFIX,
     SERVICE_ACCOUNTS,
     SHARES,
     AccessKey,
@@ -57,7 +57,6 @@ __all__ = [
     "open_store_key",
 ]
 
-FINGERPRINT_KEY: Final = "keys/store-fingerprint"
 RESET_FILE: Final = f"{STORE_KEY_FILE}.reset"
 """Name of the file that an operator creates in a data directory to let the next startup replace a lost encryption key."""
 
@@ -120,7 +119,7 @@ async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> 
     key = _by_fingerprint(copies, recorded)
     if key is not None:
         return Secret(key.hex())
-    sealed = _access_keys(await control.list(PREFIX))
+    sealed = _access_keys(await control.list(IAM))
     if sealed or recorded is None:
         key = _by_secrets(copies, sealed)
     if key is not None:
@@ -174,7 +173,7 @@ def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyRep
     try:
         with closing(ControlReader(control_file)) as reader:
             recorded = reader.get(FINGERPRINT_KEY)
-            sealed = _access_keys(reader.list(PREFIX, after="", limit=0))
+            sealed = _access_keys(reader.list(IAM, after="", limit=0))
     except (Corrupt, apsw.Error) as error:
         return KeyReport([f"the store key cannot be verified: {control_file}: {error}"])
     copies = _read_copies(directories)
@@ -288,7 +287,7 @@ async def _change_access_keys(
 ) -> None:
     """Apply `change` to every access key in the control store. `change` must be idempotent, because conflicts are retried."""
     try:
-        pending = list(await control.list(PREFIX))
+        pending = list(await control.list(IAM))
         while pending:
             for item, codec, record in _records([pending.pop()]):
                 keys = tuple(map(change, record.keys))

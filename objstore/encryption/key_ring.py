@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import MASTER_KEYS
 from objstore.cluster.control.store import ControlStore
 from objstore.config.kms import read_secret_keys
 from objstore.config.settings import KmsSettings
@@ -26,12 +27,10 @@ from objstore.encryption.key_wrap import (
 from objstore.model.errors import CorruptRecord, MasterKeyUnavailable, check
 from objstore.model.versioned import RecordCodec
 
-__all__ = ["PREFIX", "KeyRing", "StoredVersion", "decode_version", "version_of"]
+__all__ = ["KeyRing", "StoredVersion", "decode_version", "version_of"]
 
-PREFIX: Final = "master-keys/"
-"""All items of the key service."""
-VERSIONS: Final = f"{PREFIX}versions/"
-_SEAL: Final = f"{PREFIX}seal"
+VERSIONS: Final = f"{MASTER_KEYS}versions/"
+_SEAL: Final = f"{MASTER_KEYS}seal"
 """The fingerprint of the secret key that encrypts new versions; empty if there is none."""
 _FORMAT: Final = b"\x01"
 

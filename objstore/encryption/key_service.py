@@ -17,9 +17,10 @@ import structlog
 from msgspec.structs import replace
 
 from objstore.clock import SystemClock
+from objstore.cluster.control.keys import MASTER_KEYS
 from objstore.cluster.control.store import ControlStore
 from objstore.config.settings import KmsSettings
-from objstore.encryption.key_ring import PREFIX, KeyRing, version_of
+from objstore.encryption.key_ring import KeyRing, version_of
 from objstore.encryption.key_wrap import KEY_BYTES
 from objstore.model.encryption import WrappedKey
 from objstore.model.errors import (
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 __all__ = ["NAMES", "KeyService", "MasterKeyRecord", "decode_key"]
 
-NAMES: Final = f"{PREFIX}names/"
+NAMES: Final = f"{MASTER_KEYS}names/"
 _DEFAULTS: Final = KmsSettings()
 
 _log = structlog.get_logger("objstore.keys")

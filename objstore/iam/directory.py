@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView, Write
 from objstore.iam.builtin_policies import READY_MADE
@@ -25,7 +26,6 @@ from objstore.iam.oidc_view import OIDC_ACCOUNT, OidcView
 from objstore.iam.rate_limits import limits_in
 from objstore.iam.record_store import CODECS, Record, RecordStore
 from objstore.iam.records import (
-    PREFIX,
     AccessKey,
     Account,
     Entity,
@@ -108,9 +108,7 @@ class Directory(RecordStore):
         fixed_secret: Callable[[str], str | None],
     ) -> None:
         self.sealer = sealer
-        super().__init__(
-            control, ControlView(control, PREFIX, jitter=jitter, on_change=self._apply)
-        )
+        super().__init__(control, ControlView(control, IAM, jitter=jitter, on_change=self._apply))
         self._accounts: dict[AccountId, CanonicalId] = {}
         self._names: dict[str, str] = {}
         self._records: dict[str, Record] = {}
@@ -301,7 +299,7 @@ class Directory(RecordStore):
         """Count the attachments and boundary uses of each managed policy in an account."""
         uses = PolicyUses(Counter(), Counter())
         for key, record in self._records.items():
-            if isinstance(record, Entity) and key.startswith(f"{PREFIX}{account}/"):
+            if isinstance(record, Entity) and key.startswith(f"{IAM}{account}/"):
                 uses.attached.update(record.attached)
                 uses.boundaries[record.boundary] += 1
         uses.attached.update(self.ldap.attached(account))
@@ -347,7 +345,7 @@ class Directory(RecordStore):
     def is_empty(self, account: CanonicalId) -> bool:
         """Tell whether an account has no users, groups, roles, policies or providers."""
         return not any(
-            name.startswith(f"{PREFIX}{account}/")
+            name.startswith(f"{IAM}{account}/")
             and not isinstance(record, Account | Share | ServiceAccount)
             for name, record in self._records.items()
         )

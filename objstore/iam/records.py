@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import IAM
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId, ObjectKey
 from objstore.model.objects import Quota, Tags
@@ -46,7 +47,7 @@ __all__ = [
     "provider_arn",
 ]
 
-PREFIX: Final = "iam/"
+PREFIX: Final = IAM
 _ACCOUNT_DIGITS: Final = 12
 
 
@@ -265,7 +266,7 @@ SERVICE_ACCOUNTS: Final = RecordCodec(ServiceAccount, version=1)
 
 def item_key(account: CanonicalId, kind: Kind, name: str = "") -> str:
     """Return the control store key of a record, or without a name the prefix of its kind. Names are case insensitive."""
-    return f"{PREFIX}{account}/{kind.value}/{name.lower()}"
+    return f"{IAM}{account}/{kind.value}/{name.lower()}"
 
 
 def kind_of(key: str) -> tuple[CanonicalId, Kind | None]:

@@ -17,10 +17,11 @@ import msgspec
 
 from objstore.clock import SystemClock
 from objstore.cluster.absences import ABSENCE_CODEC, ABSENT_DRIVES
+from objstore.cluster.control.keys import DRIVE_MARKS, TERM_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.cluster.drive_marks import MARKS, RETIRED
+from objstore.cluster.drive_marks import RETIRED
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
@@ -105,7 +106,7 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
             closing(ControlReader(path)) as reader,
         ):
             check_level(reader.get(LEVEL_KEY))
-            term = reader.get("control/term")
+            term = reader.get(TERM_KEY)
             age = (0 if term is None else int(term.value), reader.revision())
             if age > newest:
                 newest, found = age, _decode(reader, path)
@@ -146,7 +147,7 @@ def _decode(reader: ControlReader, path: Path) -> StoreLayout:
 
 
 def _is_released(reader: ControlReader, drive: DriveId) -> bool:
-    mark, absence = reader.get(MARKS + drive), reader.get(ABSENT_DRIVES + drive)
+    mark, absence = reader.get(DRIVE_MARKS + drive), reader.get(ABSENT_DRIVES + drive)
     if mark is None or absence is None:
         return False
     return mark.value.decode() == RETIRED and ABSENCE_CODEC.decode(absence.value).is_empty

@@ -7,6 +7,7 @@ from typing import Final
 
 import structlog
 
+from objstore.cluster.control.keys import CLOCKS
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import CorruptRecord
@@ -65,7 +66,7 @@ class ClockGuard(Job):
         self._clock = clock
         self._boot_clock = clock if isinstance(clock, BootClock) else None
         self._control = control
-        self._key = None if node_id is None or self._boot_clock is None else f"clock/{node_id}"
+        self._key = None if node_id is None or self._boot_clock is None else CLOCKS + node_id
         self._peers = peers
         self._state = self._from_wall_clock()
         self._saved: ClockState | None = None

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 import structlog
 
+from objstore.cluster.control.keys import COMPRESS_RUNS
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.encryption.cipher import DataKey
@@ -41,7 +42,6 @@ PAGE_VERSIONS: Final = 256
 SAVE_S: Final = 2.0
 _GROUP_VERSIONS: Final = 16
 _GROUP_BYTES: Final = 4 * MIB
-_RUNNING: Final = "jobs/compress/"
 _NO_SPACE: Final = (
     "a drive needs its free space for uploads; the job continues when the trash has been emptied"
 )
@@ -104,7 +104,7 @@ class CompressionRuns:
 
 def _keys(bucket: BucketRecord) -> tuple[str, str]:
     return (
-        f"{_RUNNING}{bucket.name}/{bucket.bucket_id.hex()}",
+        f"{COMPRESS_RUNS}{bucket.name}/{bucket.bucket_id.hex()}",
         f"{configuration_prefix(bucket)}compression-run",
     )
 
@@ -140,7 +140,7 @@ class CompressionJob(Job):
 
     async def work(self) -> JobState:
         items = await self._control.list(
-            f"{_RUNNING}{self.subject}/" if self.subject else _RUNNING, limit=1
+            f"{COMPRESS_RUNS}{self.subject}/" if self.subject else COMPRESS_RUNS, limit=1
         )
         for item in items:
             self._run, self._key, self._revision = _RUN.decode(item.value), item.key, item.revision
@@ -156,7 +156,9 @@ class CompressionJob(Job):
         return JobState.BUSY if items else JobState.IDLE
 
     async def status(self) -> JobStatus | None:
-        runs = [_RUN.decode(item.value) for item in await self._control.list(_RUNNING, limit=100)]
+        runs = [
+            _RUN.decode(item.value) for item in await self._control.list(COMPRESS_RUNS, limit=100)
+        ]
         parts = {run.bucket: JobStatus(is_running=True, error=run.obstacle) for run in runs}
         return JobStatus(is_running=True, parts=parts) if parts else None
 

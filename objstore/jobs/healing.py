@@ -20,6 +20,7 @@ from itertools import islice
 from time import monotonic
 from typing import ClassVar, Final, NamedTuple
 
+from objstore.cluster.control.keys import HEAL_CHECKPOINTS
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_batch import Batch, Failure, Outcomes, Task, Verdict, heal_each, spread
 from objstore.jobs.heal_checkpoint import (
@@ -102,7 +103,7 @@ class HealingJob(Job):
         self._control = control
         self._references = catalog
         self._nodes = nodes or HealingNodes()
-        self._key = f"jobs/healing/{self.title}"
+        self._key = HEAL_CHECKPOINTS + self.title
         self._overall, self._cost_per_s = RateMeter(), 0.0
         """The rate including pauses and catalog reads, and the rate within the last round."""
         self._metered_s = self._saved_s = 0.0

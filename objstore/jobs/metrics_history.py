@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 import structlog
 
+from objstore.cluster.control.keys import METRICS_HISTORY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
 from objstore.jobs.job import Job, JobState, Scope
@@ -28,7 +29,6 @@ MINUTE_S: Final = 60
 HOUR_S: Final = 3600
 _MINUTES: Final = 24 * 60
 _HOURS: Final = 31 * 24
-_PREFIX: Final = "console/history/"
 _log = structlog.get_logger("objstore.history")
 
 
@@ -73,7 +73,7 @@ class History(Job):
         self._metrics = metrics
         self._clock = clock
         self._control = control
-        self._key = _PREFIX + node_id
+        self._key = METRICS_HISTORY + node_id
         self._gather = gather
         self._before = metrics.totals()
         self._began = clock.now()

@@ -10,6 +10,7 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
+from objstore.cluster.control.keys import PAUSED_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import Corrupt
 from objstore.model.instant import Instant
@@ -20,8 +21,6 @@ __all__ = ["KINDS", "Kind", "Pauses", "pause_all"]
 
 Kind = Literal["lifecycle", "replication", "notifications"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
-
-_KEY: Final = "jobs/paused"
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
@@ -34,7 +33,7 @@ _CODEC: Final = RecordCodec(_Record, version=1)
 
 
 async def pause_all(control: ControlStore) -> None:
-    await control.put(_KEY, _CODEC.encode(_Record(KINDS)))
+    await control.put(PAUSED_KEY, _CODEC.encode(_Record(KINDS)))
 
 
 class Pauses:
@@ -53,7 +52,7 @@ class Pauses:
         """Read the record and return its revision. A damaged record pauses everything, until a resumption replaces it."""
         try:
             # A listing reads only the mirror, whereas `get` asks etcd for a missing item.
-            items = await self._control.list(_KEY, limit=1)
+            items = await self._control.list(PAUSED_KEY, limit=1)
             self._record = _CODEC.decode(items[0].value) if items else _Record()
         except Corrupt:
             self._record = _Record(KINDS)
@@ -73,7 +72,7 @@ class Pauses:
             if left == self._record.paused:
                 return
             value = _CODEC.encode(_Record(left, now))
-            await self._control.put(_KEY, value, expected_revision=revision)
+            await self._control.put(PAUSED_KEY, value, expected_revision=revision)
 
     def holds_changes(self, since: Instant) -> bool:
         """Return whether a consumer of the change logs is paused, or may have been paused after a time."""

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 import structlog
 
 from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.keys import RUNNING_RESTORES
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
@@ -60,7 +61,6 @@ from objstore.service.pitr.losses import LossCheck
 from objstore.service.pitr.master_keys import MasterKeyCheck
 from objstore.service.pitr.permissions import RestorePermissions
 from objstore.service.pitr.records import (
-    RUNNING,
     Phase,
     Plan,
     Progress,
@@ -143,7 +143,9 @@ class RestoreJob(Job):
 
     async def wait_for_work(self) -> None:
         try:
-            async for _ in self.parts.control.watch(RUNNING, after_revision=self._revision):
+            async for _ in self.parts.control.watch(
+                RUNNING_RESTORES, after_revision=self._revision
+            ):
                 return
         except HistoryForgotten:
             await self.pause(STEP_S)

@@ -28,6 +28,7 @@ from typing import Final, Protocol
 import msgspec
 import structlog
 
+from objstore.cluster.control.keys import LATE_WRITES_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.cluster.rings import BALANCED_RING, is_balanced
@@ -73,7 +74,6 @@ from objstore.service.ports import Ids
 
 __all__ = ["MovableCatalog", "NodeCatalog", "Rebalancer", "Urgency"]
 
-_LATE_WRITES: Final = "jobs/late-writes"
 _IDLE_S: Final = 5.0
 _IDLE_S_MAX: Final = 600.0
 _LOST_RETRY_S_MAX: Final = 30.0
@@ -263,7 +263,7 @@ class Rebalancer(HealingJob):
 
     async def _load_window(self, version: int, now: Instant) -> LateWriteWindow:
         """Return the window of a balanced ring. It starts now if an older release did the move, or the clock went back."""
-        if (item := await self._control.get(_LATE_WRITES)) is not None:
+        if (item := await self._control.get(LATE_WRITES_KEY)) is not None:
             with suppress(CorruptRecord, UnknownFormat):
                 window = _WINDOW_CODEC.decode(item.value)
                 if window.ring_version == version and (window.is_closed or window.start <= now):
@@ -273,7 +273,7 @@ class Rebalancer(HealingJob):
         return window
 
     async def _save_window(self, window: LateWriteWindow) -> None:
-        await self._control.put(_LATE_WRITES, _WINDOW_CODEC.encode(window))
+        await self._control.put(LATE_WRITES_KEY, _WINDOW_CODEC.encode(window))
 
     async def status(self) -> JobStatus:
         version = self._ring_version()

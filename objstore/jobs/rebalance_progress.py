@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import REBALANCES, THROTTLE_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_progress import HealProgress
 from objstore.jobs.heal_throttle import THROTTLE_DEFAULT
@@ -26,8 +27,6 @@ __all__ = [
 ]
 
 KIND: Final = "move"
-_THROTTLE: Final = "data/pace"
-JOBS: Final = "jobs/"
 
 
 class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
@@ -123,12 +122,12 @@ def loss_advice(progress: MoveProgress) -> str:
 
 async def note_progress(control: ControlStore, node: NodeId, progress: MoveProgress) -> None:
     checkpoint = Checkpoint(KIND, node, msgspec.json.encode(progress), progress.is_done)
-    await control.put(f"{JOBS}{KIND}-{progress.ring_version:08d}", _CODEC.encode(checkpoint))
+    await control.put(f"{REBALANCES}{progress.ring_version:08d}", _CODEC.encode(checkpoint))
 
 
 async def read_progress(control: ControlStore) -> MoveProgress | None:
     """Return the progress of the latest rebalance, or None if there was none."""
-    items = await control.list(f"{JOBS}{KIND}-")
+    items = await control.list(REBALANCES)
     if not items:
         return None
     return msgspec.json.decode(_CODEC.decode(items[-1].value).position, type=MoveProgress)
@@ -136,10 +135,10 @@ async def read_progress(control: ControlStore) -> MoveProgress | None:
 
 async def read_throttle(control: ControlStore) -> int:
     """Return the throttle of repair, rebuild and rebalance in percent. `heal_throttle.duty_percent` applies it."""
-    items = await control.list(_THROTTLE, limit=1)  # `get` would need etcd for a missing item.
+    items = await control.list(THROTTLE_KEY, limit=1)  # `get` would need etcd for a missing item.
     return int(items[0].value) if items else THROTTLE_DEFAULT
 
 
 async def set_throttle(control: ControlStore, percent: int) -> None:
     """Set the throttle in percent. It applies after the current step of each job."""
-    await control.put(_THROTTLE, b"%d" % percent)
+    await control.put(THROTTLE_KEY, b"%d" % percent)

@@ -14,6 +14,7 @@ from typing import Final
 
 import structlog
 
+from objstore.cluster.control.keys import REBUILD_MARKS
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
@@ -31,7 +32,6 @@ from objstore.rpc.method import SizedMethod
 
 __all__ = ["Rebuilder", "cancel_rebuild", "mark_for_rebuild", "marked_for_rebuild"]
 
-_PREFIX: Final = "rebuild/"
 _PROPAGATION_S: Final = 0.5
 """This long after a mark, every process knows the new drive. The walk sees their earlier commits. For later commits, the writer
 itself reports the shards that went to the old drive."""
@@ -43,16 +43,17 @@ _log = structlog.get_logger("objstore.rebuild")
 
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
     """Request a rebuild of all shards that belong in a slot."""
-    await control.put(_PREFIX + slot, b"")
+    await control.put(REBUILD_MARKS + slot, b"")
 
 
 async def cancel_rebuild(control: ControlStore, slot: DriveId) -> None:
     """Withdraw the request for a slot in which no shard belongs any more."""
-    await control.delete(_PREFIX + slot)
+    await control.delete(REBUILD_MARKS + slot)
 
 
 async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
-    return [DriveId(item.key.removeprefix(_PREFIX)) for item in await control.list(_PREFIX)]
+    items = await control.list(REBUILD_MARKS)
+    return [DriveId(item.key.removeprefix(REBUILD_MARKS)) for item in items]
 
 
 @dataclass
@@ -129,13 +130,13 @@ class Rebuilder(HealingJob):
         for slot in goal.drives:
             _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=state.abandoned)
         for slot in goal.drives:
-            await self._control.delete(_PREFIX + slot, expected_revision=goal.marks[slot])
+            await self._control.delete(REBUILD_MARKS + slot, expected_revision=goal.marks[slot])
         await self._end()
         return True
 
     async def _goal(self) -> Goal:
-        items = await self._control.list(_PREFIX)
-        marks = {DriveId(item.key.removeprefix(_PREFIX)): item.revision for item in items}
+        items = await self._control.list(REBUILD_MARKS)
+        marks = {DriveId(item.key.removeprefix(REBUILD_MARKS)): item.revision for item in items}
         online = self._online = self._data.lives()
         return Goal(drives={slot: online[slot] for slot in marks if slot in online}, marks=marks)
 

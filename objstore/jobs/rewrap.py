@@ -15,6 +15,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import REWRAP_KEY
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.encryption.key_ring import version_of
 from objstore.encryption.key_service import KeyService
@@ -44,7 +45,6 @@ __all__ = ["RewrapJob", "RewrapRun", "last_rewrap", "start_rewrap"]
 
 PAGE_ITEMS: Final = 500
 _CONCURRENCY: Final = 16
-_KEY: Final = "jobs/rewrap"
 
 _log = structlog.get_logger("objstore.keys")
 
@@ -84,7 +84,7 @@ _RUN: Final = RecordCodec(RewrapRun, version=1)
 
 async def start_rewrap(control: ControlStore) -> None:
     """Request a run. One that is in progress starts again from the beginning."""
-    await control.put(_KEY, _RUN.encode(RewrapRun(is_running=True)))
+    await control.put(REWRAP_KEY, _RUN.encode(RewrapRun(is_running=True)))
 
 
 async def last_rewrap(control: ControlStore) -> RewrapRun:
@@ -94,7 +94,7 @@ async def last_rewrap(control: ControlStore) -> RewrapRun:
 
 async def _item(control: ControlStore) -> Item | None:
     """A listing reads only the mirror, whereas `get` asks etcd for a missing item."""
-    return next(iter(await control.list(_KEY, limit=1)), None)
+    return next(iter(await control.list(REWRAP_KEY, limit=1)), None)
 
 
 class RewrapJob(Job):
@@ -130,7 +130,9 @@ class RewrapJob(Job):
             return JobState.IDLE
         started_s = self._clock.monotonic_s()
         run = await self._advance(run)
-        is_saved = await self._control.put(_KEY, _RUN.encode(run), expected_revision=item.revision)
+        is_saved = await self._control.put(
+            REWRAP_KEY, _RUN.encode(run), expected_revision=item.revision
+        )
         if is_saved and not run.is_running:
             _log.info("rewrap_ended", rewrapped=run.rewrapped, failed=run.failed)
         await self.throttle(self._clock.monotonic_s() - started_s)

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import SWEEP_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.instant import MS_PER_DAY, Instant
@@ -18,8 +19,6 @@ from objstore.model.versioned import RecordCodec
 from objstore.storage.format import DIRECTORIES_COUNT
 
 __all__ = ["SweepProgress", "forget_progress", "load_progress", "save_progress"]
-
-_KEY: Final = "jobs/sweep"
 
 
 class SweepProgress(msgspec.Struct, array_like=True):
@@ -53,16 +52,16 @@ _CODEC: Final = RecordCodec(SweepProgress, version=1)
 async def load_progress(control: ControlStore) -> SweepProgress | None:
     """Return None if the item is missing or damaged."""
     # A listing reads only the mirror, whereas `get` asks etcd for a missing item.
-    for item in await control.list(_KEY, limit=1):
+    for item in await control.list(SWEEP_KEY, limit=1):
         with suppress(CorruptRecord, UnknownFormat):
             return _CODEC.decode(item.value)
     return None
 
 
 async def save_progress(control: ControlStore, progress: SweepProgress) -> None:
-    await control.put(_KEY, _CODEC.encode(progress))
+    await control.put(SWEEP_KEY, _CODEC.encode(progress))
 
 
 async def forget_progress(control: ControlStore) -> None:
-    if await control.list(_KEY, limit=1):
-        await control.delete(_KEY)
+    if await control.list(SWEEP_KEY, limit=1):
+        await control.delete(SWEEP_KEY)

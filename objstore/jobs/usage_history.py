@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import USAGE_HISTORY
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.metadata.catalog import Catalog
@@ -67,7 +68,7 @@ class Span(msgspec.Struct, frozen=True):
 
     def key(self, number: int) -> str:
         """Return the key of a step's sample. The keys rotate, so it replaces the oldest sample."""
-        return f"console/growth/{self.name}/{number % (self.length_ms // self.step_ms + 1)}"
+        return f"{USAGE_HISTORY}{self.name}/{number % (self.length_ms // self.step_ms + 1)}"
 
     def numbers(self, now: Instant) -> range:
         """Return the steps to look at, from the one that began closest to the span's length ago."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from objstore.cluster.control.keys import INITIAL_GOAL_KEY
 from objstore.cluster.control.store import BUCKETS, ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import DRAINED, STORAGE, NodeRecord, list_nodes
@@ -24,14 +25,13 @@ __all__ = ["TWO_NODES", "default_goal", "end_founding", "founding_item", "next_l
 
 TWO_NODES: Final = "two-nodes"
 """The name under which operators see the empty goal."""
-_FOUNDING_KEY: Final = "data/founding"
 _DEFAULT_NODES_MAX: Final = 5
 """Larger clusters get no default goal, because 4+2 with one shard per node uses as little space and survives two node losses."""
 
 
 def founding_item(choice: str, founders_count: int) -> dict[str, bytes]:
     """Return the control store item that holds a new cluster's `initial_data_tolerance` during bootstrap."""
-    return {} if choice == TWO_NODES else {_FOUNDING_KEY: f"{choice} {founders_count}".encode()}
+    return {} if choice == TWO_NODES else {INITIAL_GOAL_KEY: f"{choice} {founders_count}".encode()}
 
 
 def default_goal(members: Sequence[Member]) -> str:
@@ -45,10 +45,10 @@ def default_goal(members: Sequence[Member]) -> str:
 
 async def end_founding(control: ControlStore, newest: Ring | None, *, is_chosen: bool) -> None:
     """Delete the bootstrap item once bootstrap is over or the operator has chosen a goal."""
-    if await control.list(_FOUNDING_KEY) and (
+    if await control.list(INITIAL_GOAL_KEY) and (
         is_chosen or not await _founding_choice(control, newest)
     ):
-        await control.delete(_FOUNDING_KEY)
+        await control.delete(INITIAL_GOAL_KEY)
 
 
 async def next_layout(
@@ -89,7 +89,7 @@ async def _founding_goal(
 
 async def _founding_choice(control: ControlStore, newest: Ring | None) -> str:
     """Return `initial_data_tolerance` during bootstrap, and an empty string afterwards."""
-    items = await control.list(_FOUNDING_KEY)
+    items = await control.list(INITIAL_GOAL_KEY)
     if not items:
         return ""
     choice, founders = items[0].value.decode().split()

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import SETTINGS_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.config.settings import KmsSettings, Settings
 from objstore.encryption.key_service import NAMES, decode_key
@@ -19,7 +20,6 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = ["missing_key_protection", "record_settings", "with_recorded_settings"]
 
-_KEY: Final = "server/settings"
 _NAMES: Final = {
     "s3": (
         "region",
@@ -54,7 +54,7 @@ async def record_settings(control: ControlStore, settings: Settings) -> None:
     record = _Record(values, _protections(settings.kms))
     if record != await _read(control):
         with suppress(Unavailable):
-            await control.put(_KEY, _CODEC.encode(record))
+            await control.put(SETTINGS_KEY, _CODEC.encode(record))
 
 
 async def with_recorded_settings(control: ControlStore, settings: Settings) -> Settings:
@@ -96,7 +96,7 @@ def _protections(kms: KmsSettings) -> tuple[str, ...]:
 
 async def _read(control: ControlStore) -> _Record | None:
     try:
-        item = await control.get(_KEY)
+        item = await control.get(SETTINGS_KEY)
         return None if item is None else _CODEC.decode(item.value)
     except Corrupt:
         return None

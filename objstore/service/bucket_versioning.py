@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
 
+from objstore.cluster.control.keys import VERSIONING_CHANGES
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.bucket_partitions import versioning_rank
@@ -24,9 +24,6 @@ from objstore.model.objects import BucketRecord, Versioning
 from objstore.service.ports import Ids
 
 __all__ = ["BucketVersioning"]
-
-CHANGES: Final = "versioning-changes/"
-"""Prefix of the changes in flight. The key ends with a random ID, and the value is the bucket name."""
 
 
 class BucketVersioning:
@@ -56,7 +53,7 @@ class BucketVersioning:
             )
             return
         latest = max(state.generation for state in await self._catalog.partition_states(bucket))
-        key = CHANGES + self._ids.op().hex()
+        key = VERSIONING_CHANGES + self._ids.op().hex()
         await self._control.put(key, bucket.name.encode())
         await self._advance(bucket, latest + 1, versioning, now)
         with suppress(Unavailable):  # The recovery job deletes it.
@@ -64,7 +61,7 @@ class BucketVersioning:
 
     async def unfinished(self) -> Sequence[Item]:
         """Return the items of the changes that are in flight or were interrupted."""
-        return await self._control.list(CHANGES)
+        return await self._control.list(VERSIONING_CHANGES)
 
     async def finish(self, item: Item, bucket: BucketRecord | None, now: Instant) -> None:
         """Complete an interrupted change, if it reached any partition. `bucket` is the one that the item names."""

@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.keys import COMPRESSION_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import InvalidArgument
@@ -17,9 +18,8 @@ from objstore.model.stored_form import CompressionSetting
 from objstore.model.versioned import RecordCodec
 from objstore.service.optional_feature import OptionalFeature
 
-__all__ = ["DEFAULT_KEY", "CompressionPolicy"]
+__all__ = ["CompressionPolicy"]
 
-DEFAULT_KEY: Final = "compression"
 _CODEC: Final = RecordCodec(CompressionSetting, version=1)
 
 
@@ -36,12 +36,12 @@ class CompressionPolicy:
     async def default(self) -> CompressionSetting:
         cached = self._cache.entries()
         if not cached:
-            cached[DEFAULT_KEY] = replace(await self._stored(), **self.fixed)
-        return cached[DEFAULT_KEY]
+            cached[COMPRESSION_KEY] = replace(await self._stored(), **self.fixed)
+        return cached[COMPRESSION_KEY]
 
     async def _stored(self) -> CompressionSetting:
         """A listing reads only the mirror, whereas `get` asks etcd for a missing item."""
-        items = await self._control.list(DEFAULT_KEY, limit=1)
+        items = await self._control.list(COMPRESSION_KEY, limit=1)
         return _CODEC.decode(items[0].value) if items else CompressionSetting()
 
     async def set_default(self, setting: CompressionSetting) -> None:
@@ -55,7 +55,9 @@ class CompressionPolicy:
         if setting.is_enabled:
             await self.gate.require(COMPRESSION)
         free = {name: value for name, value in asdict(setting).items() if name not in self.fixed}
-        await self._control.put(DEFAULT_KEY, _CODEC.encode(replace(await self._stored(), **free)))
+        await self._control.put(
+            COMPRESSION_KEY, _CODEC.encode(replace(await self._stored(), **free))
+        )
 
     async def setting_of(self, bucket: BucketRecord) -> CompressionSetting:
         return bucket.compression or await self.default()

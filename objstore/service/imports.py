@@ -6,13 +6,13 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import IMPORTS
 from objstore.cluster.control.store import ControlStore
 from objstore.model.import_progress import ImportProgress, ImportState
 from objstore.model.instant import Instant
 
 __all__ = ["ImportReports", "ImportStatus"]
 
-_PREFIX: Final = "imports/"
 _REPORTS_MAX: Final = 32
 _STALE_MS: Final = 120_000
 
@@ -43,7 +43,7 @@ class ImportReports:
     async def list(self, now: Instant) -> list[ImportStatus]:
         """Return the reports, newest first."""
         reports = []
-        for item in await self._control.list(_PREFIX):
+        for item in await self._control.list(IMPORTS):
             report = msgspec.json.decode(item.value, type=ImportStatus)
             is_stale = report.is_running and now - report.updated > _STALE_MS
             reports.append(msgspec.structs.replace(report, is_stale=is_stale))
@@ -51,9 +51,9 @@ class ImportReports:
 
     async def put(self, report: ImportStatus) -> None:
         """Store a report, and drop the oldest ones beyond the limit."""
-        await self._control.put(_PREFIX + report.id, msgspec.json.encode(report))
+        await self._control.put(IMPORTS + report.id, msgspec.json.encode(report))
         for old in (await self.list(Instant(report.updated)))[_REPORTS_MAX:]:
             await self.remove(old.id)
 
     async def remove(self, import_id: str) -> None:
-        await self._control.delete(_PREFIX + import_id)
+        await self._control.delete(IMPORTS + import_id)

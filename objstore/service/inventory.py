@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import INVENTORIES
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.encryption import EncryptionMode, EncryptionRequest
@@ -45,7 +46,6 @@ __all__ = [
     "route_of",
 ]
 
-INVENTORIES: Final = "inventories/"
 _CONFIGURATIONS_MAX: Final = 1000
 _PAGE: Final = 100
 _TRIES_MAX: Final = 8

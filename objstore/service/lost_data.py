@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Final
 
 from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.keys import LINK_GUARD_KEY, LOST_DATA
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -29,8 +30,6 @@ NEW: Final = b"new"
 LISTED: Final = b"listed"
 _STALE: Final = b"stale"
 """The names were listed, but the data may be gone or readable by now."""
-_PREFIX: Final = "scrub/lost/"
-_GUARD: Final = "scrub/links"
 _SKEW_MS: Final = 60_000
 """Covers the differences between clocks, and the time from the start of a request to its commit."""
 _SAVE_S: Final = 1.0
@@ -38,7 +37,7 @@ _SAVE_S: Final = 1.0
 
 
 def mark_key(data_id: bytes) -> str:
-    return _PREFIX + origin_of(DataId(data_id), 0)[0].hex()
+    return LOST_DATA + origin_of(DataId(data_id), 0)[0].hex()
 
 
 def is_linked_since(extent: Extent, started: int) -> bool:
@@ -60,7 +59,7 @@ class LostData:
         """Marks that the control store has not accepted yet. They already protect the copies of this process."""
         self._has_unsaved = asyncio.Event()
 
-    async def marks(self, prefix: str = _PREFIX) -> Mapping[str, Item]:
+    async def marks(self, prefix: str = LOST_DATA) -> Mapping[str, Item]:
         cached = self._cache.entries()
         if prefix not in cached:
             cached[prefix] = {item.key: item for item in await self._control.list(prefix)}
@@ -69,13 +68,13 @@ class LostData:
     async def guard_links(self, guard: tuple[Instant, int] | None) -> None:
         """Publish the start of a pass and the largest size that gateways verify, or the end of the pass."""
         if guard is not None:
-            await self._control.put(_GUARD, b"%d %d" % guard)
-        elif await self.marks(_GUARD):
-            await self._control.delete(_GUARD)
+            await self._control.put(LINK_GUARD_KEY, b"%d %d" % guard)
+        elif await self.marks(LINK_GUARD_KEY):
+            await self._control.delete(LINK_GUARD_KEY)
 
     async def unverified(self, extents: Sequence[Extent]) -> Sequence[Extent]:
         """Return the extents whose shards must be verified before they are linked."""
-        for item in (await self.marks(_GUARD)).values():
+        for item in (await self.marks(LINK_GUARD_KEY)).values():
             started, bytes_max = map(int, item.value.split())
             if sum(extent.size for extent in extents) <= bytes_max:
                 return [extent for extent in extents if is_linked_since(extent, started)]

@@ -8,9 +8,10 @@ from typing import Final, Literal
 
 import msgspec
 
+from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.iam.directory import compiled_policy
-from objstore.iam.records import ENTITIES, POLICIES, PREFIX, Kind, account_id_of, kind_of
+from objstore.iam.records import ENTITIES, POLICIES, Kind, account_id_of, kind_of
 from objstore.model.names import CanonicalId
 from objstore.policy.document import BUCKET_ARN, compile_trust_policy
 from objstore.rpc.method import Method
@@ -72,7 +73,7 @@ async def find_policy_warnings(
             arn = BUCKET_ARN + bucket.name
             found.append(PolicyWarning("bucket", bucket.owner_account, arn, "", policy.unsupported))
             await asyncio.sleep(0)
-    for item in await control.list(PREFIX if account is None else f"{PREFIX}{account}/"):
+    for item in await control.list(IAM if account is None else f"{IAM}{account}/"):
         found += _of_iam_record(item)
         await asyncio.sleep(0)
     return [warning for warning in found if warning.unsupported]

@@ -25,6 +25,7 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.keys import CONFIGURATIONS
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import BUCKETS, ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
@@ -60,7 +61,6 @@ from objstore.service.spread_deletion import SpreadDeletion
 
 __all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
 
-CONFIGURATIONS: Final = "bucket-configurations/"
 _CODEC = RecordCodec(BucketRecord, version=1)
 BUCKETS_AT_ONCE: Final = 1_000
 """The page size of a scan. One page blocks the event loop for 4 ms."""

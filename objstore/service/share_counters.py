@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.cluster.control.keys import SHARE_COUNTERS
 from objstore.cluster.control.store import ControlStore
 from objstore.iam.directory import Directory
 from objstore.model.errors import Unavailable
@@ -22,7 +23,6 @@ from objstore.service.ports import Call, Handler
 
 __all__ = ["Fetched", "ShareCounters"]
 
-_PREFIX: Final = "shares/fetched/"
 _SAVED_MAX: Final = 200
 """The maximum number of links whose counts one `save` writes."""
 
@@ -104,4 +104,4 @@ class ShareCounters:
 
 
 def _key(account: CanonicalId, name: str) -> str:
-    return f"{_PREFIX}{account}/{name}"
+    return f"{SHARE_COUNTERS}{account}/{name}"

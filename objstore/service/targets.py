@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.keys import TARGETS
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
 from objstore.iam.records import account_id_of, account_named
@@ -22,7 +23,6 @@ from objstore.service.identities import ROOT
 
 __all__ = ["TARGETS", "TargetRegistry", "is_granted", "serves"]
 
-TARGETS: Final = "targets/"
 _SEALED: Final = RecordCodec(bytes, version=2)
 _LEVEL_3_OPTIONS: Final = {"accounts", "destinations", "credentials", "session_token"}
 

@@ -176,7 +176,9 @@ def test_released_catalog_call_round_trips(key):
 
 @pytest.fixture(scope="module")
 def declared():
-    return discovery.declared_strings()
+    found = discovery.declared_strings()
+    # Releases declared `jobs/`, and used it only to build this prefix.
+    return found | {"jobs/"} if "jobs/move-" in found else found
 
 
 @pytest.mark.parametrize("section", ["rpc_methods", "control_keys"])

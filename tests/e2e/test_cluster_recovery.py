@@ -7,10 +7,12 @@ import os
 import shutil
 import signal
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
+from objstore.cluster.control.keys import declaration_of
+from objstore.cluster.control.reader import ControlReader
 from tests.kit.catalogues.tiny_stores import PARTITIONS, TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
@@ -117,3 +119,8 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     wait_until_redundant(cluster)
     cluster.kill(0)
     assert_readable(1)
+
+    with closing(ControlReader(cluster.directories(0)[0] / "cluster" / "control.sqlite")) as mirror:
+        keys = [item.key for item in mirror.list("", after="", limit=0)]
+    assert "buckets/photos" in keys
+    assert [key for key in keys if not declaration_of(key)] == []

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from objstore.api.minio import app
-from objstore.cluster.control.store import STRIP_SLASHES_KEY
+from objstore.cluster.control.keys import STRIP_SLASHES_KEY
 from tests.http.test_minio_defaults import server
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny
 

@@ -21,6 +21,7 @@ from collections.abc import Collection, Sequence
 from random import Random
 from typing import Final
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
@@ -34,7 +35,6 @@ from objstore.membership.health.voter_survey import (
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.nodes.availability import FAILOVER_S
 from objstore.metadata.nodes.replication_status import ReplicationStatus
-from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
@@ -78,7 +78,7 @@ class Schedule:
         self._backups = {
             node: (dict(node.disk), node.mirror.position) for node in self.cluster.nodes
         }
-        self._names = decode_assignments(self.cluster.etcd.items[LEADERS].value)
+        self._names = decode_assignments(self.cluster.etcd.items[LEADERS_KEY].value)
         self._named_at = [self.cluster.now] * PARTITIONS
         self._coordinator = self.cluster.nodes[0]
         self._ring_nodes = {node.name for node in self.cluster.homes.values()}
@@ -391,7 +391,7 @@ class Schedule:
             self._note("coordinator", writer)
         elif writer is not holder:
             raise Violation(f"safety: {writer.name} writes {key} and is not the coordinator")
-        elif key == LEADERS:
+        elif key == LEADERS_KEY:
             self._check_assignments(sent_at)
         elif key.startswith(METADATA_RINGS):
             ring = Ring.decode(self.cluster.etcd.items[key].value)
@@ -408,7 +408,7 @@ class Schedule:
 
     def _check_assignments(self, sent_at: float) -> None:
         cluster = self.cluster
-        before, self._names = self._names, decode_assignments(cluster.etcd.items[LEADERS].value)
+        before, self._names = self._names, decode_assignments(cluster.etcd.items[LEADERS_KEY].value)
         for partition, old, new in zip(_ALL, before, self._names, strict=True):
             if new == old:
                 continue

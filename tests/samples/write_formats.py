@@ -156,13 +156,15 @@ def examples(kind, encode=msgspec.msgpack.encode, limit=None):
 
 
 def constants(pattern):
-    """Return the module-level string constants that match a pattern, each with its qualified name."""
+    """Return the declared control keys and the module-level strings that match a pattern, each with its qualified name."""
     return {
-        node.value.value: f"{module.__name__}.{node.target.id}"
+        value.value: f"{module.__name__}.{node.target.id}"
         for module in discovery.modules()
         for node in discovery.syntax_tree(module).body
-        if isinstance(node, ast.AnnAssign) and isinstance(node.value, ast.Constant)
-        if pattern.fullmatch(str(node.value.value))
+        if isinstance(node, ast.AnnAssign)
+        for is_declared in [ast.unparse(node).partition(" = ")[2].startswith("_key(")]
+        for value in [node.value.args[0] if is_declared else node.value]
+        if isinstance(value, ast.Constant) and (is_declared or pattern.fullmatch(str(value.value)))
     }
 
 

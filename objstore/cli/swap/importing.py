@@ -23,7 +23,7 @@ from objstore.cli.swap.record import ImportRecord, load_record, report_file, sav
 from objstore.cli.swap.space import needed_bytes, require_space
 from objstore.cli.swap.survey import fingerprints, stamp, total
 from objstore.clock import SystemClock
-from objstore.cluster.control.store import STRIP_SLASHES_KEY
+from objstore.cluster.control.keys import STRIP_SLASHES_KEY
 from objstore.config.addresses import Address
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind

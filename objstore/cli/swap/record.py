@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import MINIO_IMPORT_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore
 from objstore.drives.read_only import read_files
@@ -18,7 +19,6 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = ["ImportRecord", "inspect_store", "load_record", "report_file", "save_record"]
 
-_KEY: Final = "server/minio-import"
 _FOLDER: Final = "minio-import"
 
 
@@ -42,12 +42,12 @@ _CODEC: Final = RecordCodec(ImportRecord, version=1)
 
 
 async def load_record(control: ControlStore) -> ImportRecord | None:
-    item = await control.get(_KEY)
+    item = await control.get(MINIO_IMPORT_KEY)
     return None if item is None else _CODEC.decode(item.value)
 
 
 async def save_record(control: ControlStore, record: ImportRecord) -> None:
-    await control.put(_KEY, _CODEC.encode(record))
+    await control.put(MINIO_IMPORT_KEY, _CODEC.encode(record))
 
 
 def inspect_store(directories: Sequence[Path]) -> tuple[ImportRecord | None, set[str]]:
@@ -57,7 +57,7 @@ def inspect_store(directories: Sequence[Path]) -> tuple[ImportRecord | None, set
         if (layout := read_layout(directories)) is None:
             return None, set()
         with closing(ControlReader(layout.control_file)) as reader:
-            item = reader.get(_KEY)
+            item = reader.get(MINIO_IMPORT_KEY)
         return None if item is None else _CODEC.decode(item.value), {*layout.buckets.values()}
 
     return read_files(directories, read)

@@ -2,22 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
-
+from objstore.cluster.control.keys import BEGUN_KEY, RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.model.errors import OtherCluster, Unavailable
 
 __all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "RESTORED_KEY", "join_cluster"]
-
-BEGUN_KEY: Final = "cluster/begun"
-"""Key that marks a cluster bootstrap as started. The bootstrap is unfinished until `CLUSTER_KEY` exists too."""
-RECOVERIES_KEY: Final = "cluster/recoveries"
-"""Control store key whose value is the number of times that `cluster recover` has replaced the etcd cluster.
-
-If an etcd server has a lower number than a node's local mirror of etcd, that server belongs to a replaced etcd cluster.
-"""
-RESTORED_KEY: Final = "cluster/restored"
-"""Key that exists only in a local etcd mirror that was restored from a backup. Its value is the backup's Unix time in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
+from objstore.cluster.control.keys import CONFIGURATIONS, IMPORTS, SHARE_COUNTERS
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.control.view import Write
 
@@ -12,7 +13,7 @@ __all__ = ["Propagate", "PropagatingStore"]
 
 Propagate: TypeAlias = Callable[[Write], Awaitable[None]]
 
-_NOT_AWAITED: Final = ("bucket-configurations/", "shares/fetched/", "imports/")
+_NOT_AWAITED: Final = (CONFIGURATIONS, SHARE_COUNTERS, IMPORTS)
 """Key prefixes whose writes return without waiting until all processes and nodes see them.
 
 A bucket configuration takes effect only through a later write of the bucket record. The other two prefixes hold statistics.

@@ -15,6 +15,7 @@ from typing import Final
 import apsw
 import msgspec
 
+from objstore.cluster.control.keys import MEMBERS_KEY, TERM_KEY
 from objstore.cluster.control.reader import DUMP_KEY
 from objstore.cluster.control.store import Change, Item
 from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large, prune_point
@@ -23,10 +24,6 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
-TERM_KEY: Final = "control/term"
-"""Key of the Raft-style term, which every server start increments. The newest replica has the highest (term, revision)."""
-MEMBERS_KEY: Final = "control/members"
-"""Key of the list of replicas that count toward the quorum."""
 HISTORY_COUNT: Final = 10_000
 PENDING_MAX: Final = 1_000
 """The maximum number of unfinished writes on one control store replica. A further write marks the replica as failed."""

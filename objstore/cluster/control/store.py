@@ -12,13 +12,13 @@ from typing import Final, Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from objstore.cluster.control.keys import BUCKETS, CLUSTER_KEY
 from objstore.model.errors import check
 
 __all__ = [
     "BUCKETS",
     "CLUSTER_KEY",
     "STATE_BEHIND",
-    "STRIP_SLASHES_KEY",
     "VALUE_BYTES_MAX",
     "Change",
     "ControlSource",
@@ -30,12 +30,6 @@ __all__ = [
     "check_value",
 ]
 
-BUCKETS: Final = "buckets/"
-"""The key prefix of the bucket records."""
-STRIP_SLASHES_KEY: Final = "server/strip-leading-slashes"
-"""While it exists, `strip_leading_slashes` is on by default. An in-place import from MinIO writes it."""
-CLUSTER_KEY: Final = "cluster/id"
-"""Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
 """The maximum size of a control store value. It fits etcd's request limit of 1.5 MiB. A larger value is a bug in the caller."""
 STATE_BEHIND: Final = 2**63

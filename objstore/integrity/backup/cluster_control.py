@@ -9,42 +9,22 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from objstore.cluster.control.keys import CONFIGURATIONS, IN_BACKUP, declaration_of
 from objstore.cluster.control.reader import digest_of
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.control.store import STRIP_SLASHES_KEY
 from objstore.cluster.control.writer import open_control_writer
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key
-from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.config.root_keys import RootKeys
-from objstore.encryption.key_ring import PREFIX as MASTER_KEYS
-from objstore.iam.records import PREFIX as IAM
-from objstore.integrity.scrub.findings import SUPERSEDED
 from objstore.model.names import BucketId, DriveId, NodeId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, with_weights
 from objstore.replication.data_rings import DataRings
-from objstore.service.compression_policy import DEFAULT_KEY as COMPRESSION
 from objstore.service.registry import BUCKETS, configuration_prefix
-from objstore.service.targets import TARGETS
 
 __all__ = ["ControlExport", "write_control"]
 
-_SAVED_PREFIXES: Final = (
-    IAM,
-    MASTER_KEYS,
-    TARGETS,
-    SUPERSEDED,
-    STRIP_SLASHES_KEY,
-    COMPRESSION,
-    "inventories/",
-    "shares/",
-    "console/ended/",
-    "console/growth/",
-)
-"""Besides buckets, the feature level and the drive tolerance. All other items describe the cluster's nodes, drives and jobs."""
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 
 
@@ -66,12 +46,13 @@ class ControlExport(NamedTuple):
 
     def user_items(self, buckets: Collection[BucketId]) -> dict[str, bytes]:
         """Return the items that do not depend on the cluster's layout, with these buckets only."""
-        items = self._below(*_SAVED_PREFIXES)
         kept = [bucket for bucket in self.buckets() if bucket.bucket_id in buckets]
-        keys = {LEVEL_KEY, DRIVE_TOLERANCE_KEY, *(BUCKETS + bucket.name for bucket in kept)}
-        prefixes = {configuration_prefix(bucket) for bucket in kept}
+        owners = {BUCKETS + bucket.name for bucket in kept} | {*map(configuration_prefix, kept)}
+        items = {}
         for key, value in self.content.items():
-            if key in keys or "/".join(key.split("/")[:2]) + "/" in prefixes:
+            name = declaration_of(key)
+            owner = "/".join(key.split("/")[:2]) + "/" if name == CONFIGURATIONS else key
+            if IN_BACKUP.get(name) and (name not in {BUCKETS, CONFIGURATIONS} or owner in owners):
                 items[key] = value
         for bucket in kept:
             if bucket.settings_revision:
@@ -80,8 +61,8 @@ class ControlExport(NamedTuple):
                 items[BUCKETS + bucket.name] = _BUCKET.encode(pending)
         return items
 
-    def _below(self, *prefixes: str) -> dict[str, bytes]:
-        return {key: value for key, value in self.content.items() if key.startswith(prefixes)}
+    def _below(self, prefix: str) -> dict[str, bytes]:
+        return {key: value for key, value in self.content.items() if key.startswith(prefix)}
 
 
 def write_control(

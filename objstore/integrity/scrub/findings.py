@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 import xxhash
 
+from objstore.cluster.control.keys import SUPERSEDED, UNRECOVERABLE
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.integrity.scrub.calls import RowPosition, Subject
 from objstore.metadata.sqlite.extent_owners import Owner
@@ -34,8 +35,6 @@ __all__ = [
 ]
 
 FINDINGS_MAX: Final = 10_000
-UNRECOVERABLE: Final = "scrub/unrecoverable/"
-SUPERSEDED: Final = "scrub/superseded/"
 
 
 class Finding(msgspec.Struct, array_like=True):

@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import SCRUB_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import Corrupt, OperationAborted
 from objstore.model.instant import MS_PER_SECOND, Instant
@@ -30,7 +31,6 @@ __all__ = [
     "read_state",
 ]
 
-_KEY: Final = "scrub/state"
 _SKIPPED_MAX: Final = 20
 _REASON_CHARS_MAX: Final = 300
 _OBJECT_WEIGHT_BYTES: Final = 256 * 1024
@@ -208,7 +208,7 @@ async def change_state(control: ControlStore, change: Callable[[ScrubState], Non
         before = _encode(state)
         change(state)
         value = _encode(state)
-        if value == before or await control.put(_KEY, value, expected_revision=revision):
+        if value == before or await control.put(SCRUB_KEY, value, expected_revision=revision):
             return state
 
 
@@ -220,7 +220,7 @@ def _encode(state: ScrubState) -> bytes:
 
 
 async def _read(control: ControlStore) -> tuple[ScrubState, int]:
-    item = await control.get(_KEY)
+    item = await control.get(SCRUB_KEY)
     if item is None:
         return ScrubState(), 0
     try:

@@ -6,8 +6,8 @@ A node that has the setting records that in the control store. One node that lac
 from __future__ import annotations
 
 from random import Random
-from typing import Final
 
+from objstore.cluster.control.keys import AUTO_ENCRYPTION
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, REMOVED, decode_node, list_nodes
@@ -16,17 +16,18 @@ from objstore.tasks import background
 
 __all__ = ["AutoEncryptionWatch", "record_auto_encryption"]
 
-_PREFIX: Final = "auto-encryption/"
-
 
 async def record_auto_encryption(control: ControlStore, node_id: NodeId, *, is_set: bool) -> None:
     """Record the setting of a starting node. An unchanged start writes nothing, so it also works while etcd is down."""
-    recorded = {item.key.removeprefix(_PREFIX) for item in await control.list(_PREFIX)}
+    recorded = {
+        item.key.removeprefix(AUTO_ENCRYPTION) for item in await control.list(AUTO_ENCRYPTION)
+    }
     if is_set == (node_id in recorded):
         return
-    await (control.put(_PREFIX + node_id, b"") if is_set else control.delete(_PREFIX + node_id))
+    key = AUTO_ENCRYPTION + node_id
+    await (control.put(key, b"") if is_set else control.delete(key))
     for former in recorded - (await list_nodes(control)).keys():
-        await control.delete(_PREFIX + former)
+        await control.delete(AUTO_ENCRYPTION + former)
 
 
 class AutoEncryptionWatch:
@@ -36,7 +37,7 @@ class AutoEncryptionWatch:
         jitter = Random()  # noqa: S311 - spreads retries
         self._settings, self._nodes = (
             ControlView(control, prefix, jitter=jitter, on_change=lambda _: self._update())
-            for prefix in (_PREFIX, NODES)
+            for prefix in (AUTO_ENCRYPTION, NODES)
         )
         self._is_on = False
 
@@ -52,6 +53,6 @@ class AutoEncryptionWatch:
         await self._nodes.loaded.wait()
 
     def _update(self) -> None:
-        nodes = (NODES + item.key.removeprefix(_PREFIX) for item in self._settings.items())
+        nodes = (NODES + item.key.removeprefix(AUTO_ENCRYPTION) for item in self._settings.items())
         records = (decode_node(item) for item in map(self._nodes.get, nodes) if item is not None)
         self._is_on = any(record.out != REMOVED for record in records)

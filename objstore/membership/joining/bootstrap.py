@@ -21,6 +21,7 @@ import structlog
 
 from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY, join_cluster
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.cluster.etcd.initial_members import NodeAddress, first_members
@@ -33,7 +34,6 @@ from objstore.config.addresses import parse_address
 from objstore.config.control_address import OWN_ETCD, parse_control
 from objstore.config.nodes import listed_nodes, own_node
 from objstore.config.settings import ClusterSettings, Settings
-from objstore.membership.joining.root_keys import KEY as ROOT_KEYS
 from objstore.membership.joining.root_keys import seal_keys_of
 from objstore.membership.joining.standalone_migration import StandaloneStore
 from objstore.membership.local.drives import name_without_disks
@@ -192,7 +192,7 @@ async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> Non
     if before is not None:
         fresh = before.store_id
         keys = await seal_keys_of(before.control, before.directories, founder.secret)
-        content = await before.content() | {ROOT_KEYS: keys}
+        content = await before.content() | {ROOT_KEYS_KEY: keys}
     await _bring(control, {**content, **founder.founding})
     if before is not None:
         await before.end()

@@ -13,10 +13,10 @@ import tempfile
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import ROOT_KEYS_KEY, ROTATED_ROOT_KEYS
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.nodes import record_node
 from objstore.cluster.peers.credentials import secret_id
@@ -43,9 +43,7 @@ from objstore.model.errors import CorruptRecord
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 
-__all__ = ["KEY", "record_root_key", "seal_keys_of", "shared_root_keys", "unseal_root_keys"]
-
-KEY: Final = "keys/root"
+__all__ = ["record_root_key", "seal_keys_of", "shared_root_keys", "unseal_root_keys"]
 
 
 class _Keys(msgspec.Struct, frozen=True):
@@ -61,13 +59,15 @@ async def shared_root_keys(
     directories: Sequence[Path],
 ) -> RootKeys:
     """Return the root keys for this node. Keys in the settings take precedence. Raises `StartupError`."""
-    item = await control.get(KEY)
+    item = await control.get(ROOT_KEYS_KEY)
     if item is None or (
         is_reset_requested(directories) and not _opening(await _sealed(control, secrets), secrets)
     ):
         store_key = await find_store_key(control, directories)
         sealed = await asyncio.to_thread(_make, directories, store_key, secrets[0])
-        await control.put(KEY, sealed, expected_revision=0 if item is None else item.revision)
+        await control.put(
+            ROOT_KEYS_KEY, sealed, expected_revision=0 if item is None else item.revision
+        )
     keys = await _opened(control, secrets)
     shared = RootKeys(
         keys.access_key,
@@ -135,10 +135,10 @@ async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _K
         if secret not in opening:
             await control.put(_name_for(secret), _seal(text, secret))
     if len(secrets) == 1:
-        if opening[secrets[0]][0] != KEY:
-            await control.put(KEY, _seal(text, secrets[0]))
+        if opening[secrets[0]][0] != ROOT_KEYS_KEY:
+            await control.put(ROOT_KEYS_KEY, _seal(text, secrets[0]))
         for item in items:
-            if item.key != KEY:
+            if item.key != ROOT_KEYS_KEY:
                 await control.delete(item.key)
     return msgspec.json.decode(text, type=_Keys)
 
@@ -157,32 +157,32 @@ def _opening(
 
 async def _sealed(control: ControlStore, secrets: Sequence[ClusterSecret]) -> Collection[Item]:
     """Return the encrypted key items. Missing ones are looked up in etcd, because another node may have just written them."""
-    found = {item.key: item for item in await control.list(KEY)}
-    for name in (KEY, *(_name_for(secret) for secret in secrets)):
+    found = {item.key: item for item in await control.list(ROOT_KEYS_KEY)}
+    for name in (ROOT_KEYS_KEY, *(_name_for(secret) for secret in secrets)):
         if name not in found and (item := await control.get(name)) is not None:
             found[name] = item
     return found.values()
 
 
 def _name_for(secret: ClusterSecret) -> str:
-    return f"{KEY}.{secret_id(secret).hex()}"
+    return f"{ROTATED_ROOT_KEYS}{secret_id(secret).hex()}"
 
 
 def _seal(text: str, secret: ClusterSecret) -> bytes:
-    return Sealer(secret.value, os.urandom).seal(text, KEY)
+    return Sealer(secret.value, os.urandom).seal(text, ROOT_KEYS_KEY)
 
 
 def _open(sealed: bytes, secret: ClusterSecret) -> str:
     """Decrypt an item. Return an empty string if it was encrypted with another secret."""
     try:
-        return Sealer(secret.value, os.urandom).open(sealed, KEY)
+        return Sealer(secret.value, os.urandom).open(sealed, ROOT_KEYS_KEY)
     except CorruptRecord:
         return ""
 
 
 def unseal_root_keys(content: Mapping[str, bytes], secrets: Sequence[ClusterSecret]) -> RootKeys:
     """Return the stored root keys and the store key from an export of the control store. Raises `StartupError`."""
-    items = [Item(key, value, 0) for key, value in content.items() if key.startswith(KEY)]
+    items = [Item(key, value, 0) for key, value in content.items() if key.startswith(ROOT_KEYS_KEY)]
     for _, text in _opening(items, secrets).values():
         keys = msgspec.json.decode(text, type=_Keys)
         secret_key, store_key = Secret(keys.secret_key), Secret(keys.store_key)

@@ -11,6 +11,7 @@ from typing import Final
 
 import apsw
 
+from objstore.cluster.control.keys import STORES
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Epoch, ReplicaId
 from objstore.drives.directories import DataDirectories
@@ -31,8 +32,6 @@ from objstore.tasks import shielded
 
 __all__ = ["STORES", "LocalReplicas"]
 
-STORES: Final = "metadata/stores/"
-"""The key prefix of the control store items that record which drives have had a catalog file."""
 
 _BUCKETS_AT_ONCE: Final = 16
 

@@ -28,6 +28,7 @@ import msgspec
 import structlog
 
 from objstore.clock import SystemClock
+from objstore.cluster.control.keys import EMPTIED_KEY, PENDING_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import REMOVED, NodeRecord, record_node
 from objstore.cluster.ring_builder import PlacementError
@@ -73,10 +74,6 @@ __all__ = [
 
 T = TypeVar("T")
 
-PENDING_KEY: Final = "recovery/pending"
-"""Exists from step 4 to step 9. Its value is the JSON of the `RecoveryReport`."""
-EMPTIED_KEY: Final = "recovery/emptied"
-"""The time of the last recovery that restarted partitions empty, and their number, as a JSON array."""
 _EMPTIED_SHOWN_MS: Final = 7 * 86_400_000
 _SETTLE_S: Final = 60.0
 """How long a recovery waits for new drives to register."""

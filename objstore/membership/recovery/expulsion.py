@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from objstore.cluster.control.keys import EXPELLED
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.peers.peers import Peers
 from objstore.drives.control_mirror import FOLDER
@@ -25,8 +26,6 @@ from objstore.tasks import supervised, until_tick
 
 __all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
 
-EXPELLED: Final = "expelled/"
-"""Prefix of one empty item for each expelled node, by node ID."""
 _POLL_S: Final = 0.2
 
 

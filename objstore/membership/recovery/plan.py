@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.store import Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, records_in, slot_of
 from objstore.cluster.nodes import NODES, REMOVED, NodeRecord, decode_node
@@ -16,7 +17,6 @@ from objstore.consensus import ReplicaId
 from objstore.membership.control.rebuild import is_named
 from objstore.membership.recovery.catalog_plan import CatalogPlan, plan_catalog
 from objstore.metadata.nodes.bootstrap import FOUNDED
-from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import decode_assignments
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
@@ -177,7 +177,7 @@ def _plan_catalog(
     if not logs:
         return None
     rings = [Ring.decode(item.value) for item in _items(control, METADATA_RINGS)]
-    assignments = decode_assignments(control[LEADERS]) if LEADERS in control else ()
+    assignments = decode_assignments(control[LEADERS_KEY]) if LEADERS_KEY in control else ()
     assigned = {PartitionId(number): each.epoch for number, each in enumerate(assignments)}
     return plan_catalog(logs, rings, assigned, leaving=leaving, copies=copies)
 

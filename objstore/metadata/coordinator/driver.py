@@ -17,6 +17,7 @@ from typing import Final
 import structlog
 
 from objstore import timeouts
+from objstore.cluster.control.keys import PROBE_KEY
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
@@ -36,8 +37,6 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 PROBE_S: Final = 1.5
-PROBE_KEY: Final = "steward-probe"
-"""A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 _TIMEOUT_TICK_S: Final = 0.1
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5

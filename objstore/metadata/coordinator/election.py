@@ -12,6 +12,7 @@ from typing import Final, Protocol
 
 import msgspec
 
+from objstore.cluster.control.keys import COORDINATOR_KEY
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.model.errors import OperationAborted
 from objstore.model.names import NodeId
@@ -27,7 +28,6 @@ __all__ = [
     "coordinator_in",
 ]
 
-COORDINATOR_KEY: Final = "steward"
 
 HasFailed = Callable[[NodeId], Awaitable[bool]]
 """A function that returns whether a majority of the electing nodes considers the given coordinator down."""

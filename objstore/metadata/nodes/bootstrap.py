@@ -8,8 +8,8 @@ knowing the votes that the lost store had cast.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
+from objstore.cluster.control.keys import FOUNDED, FOUNDERS
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.replicas.store import ReplicaStore
@@ -23,10 +23,6 @@ __all__ = [
     "members_of",
     "nodes_without_replicas",
 ]
-
-FOUNDED: Final = "metadata/founded"
-FOUNDERS: Final = "metadata/founders/"
-"""The control store key prefix under which each node records that it has created its initial catalog replicas."""
 
 
 def members_of(ring: Ring) -> dict[PartitionId, Membership]:

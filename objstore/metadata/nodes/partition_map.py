@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Final
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
@@ -18,7 +19,6 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
@@ -92,7 +92,7 @@ class PartitionMap:
         self.handlers: Mapping[str, Callable[[Change], None]] = {
             NODES: self._apply_node,
             METADATA_RINGS: self._apply_ring,
-            LEADERS: self._apply_assignments,
+            LEADERS_KEY: self._apply_assignments,
             COORDINATOR_KEY: self._apply_coordinator,
         }
         """For each control store key prefix, the function that updates the partition map when a key with that prefix changes."""

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, Epoch, ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -19,7 +20,7 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = ["KEY", "LeaderAssignment", "LeaderAssignments", "decode_assignments"]
 
-KEY: Final = "metadata/leaders"
+KEY: Final = LEADERS_KEY
 
 
 class LeaderAssignment(msgspec.Struct, frozen=True, array_like=True):
@@ -51,7 +52,7 @@ class LeaderAssignments:
         return self._assignments[partition]
 
     async def load(self) -> None:
-        item = await self._control.get(KEY)
+        item = await self._control.get(LEADERS_KEY)
         if item is not None:
             self._assignments = list(decode_assignments(item.value))
             self._revision = item.revision
@@ -75,7 +76,7 @@ class LeaderAssignments:
         for partition, name in fresh.items():
             assignments[partition] = name
         revision = await self._control.put(
-            KEY, _CODEC.encode(tuple(assignments)), expected_revision=self._revision
+            LEADERS_KEY, _CODEC.encode(tuple(assignments)), expected_revision=self._revision
         )
         if revision is None:
             await self.load()

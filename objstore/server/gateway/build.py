@@ -25,7 +25,8 @@ from objstore.api.query_api import QueryApi
 from objstore.api.scrapes import ScrapeGate
 from objstore.api.spool import SpoolFile
 from objstore.api.website import Websites
-from objstore.cluster.control.store import STRIP_SLASHES_KEY, ControlStore
+from objstore.cluster.control.keys import STRIP_SLASHES_KEY
+from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys

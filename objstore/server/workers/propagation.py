@@ -14,10 +14,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.view import Write
 from objstore.iam.directory import Directory
-from objstore.iam.records import PREFIX as IAM
 from objstore.model.errors import Unavailable, check
 from objstore.model.instant import MS_PER_SECOND
 from objstore.observability.health import NodeState, Readiness

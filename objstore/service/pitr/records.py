@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import RUNNING_RESTORES
 from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import RestoreInProgress
 from objstore.model.instant import Instant
@@ -24,7 +25,6 @@ from objstore.service.registry import configuration_prefix
 __all__ = [
     "ONE_KEY_MARK",
     "ROLLBACK_MARK",
-    "RUNNING",
     "Demand",
     "Phase",
     "Plan",
@@ -35,7 +35,6 @@ __all__ = [
     "RestoreState",
 ]
 
-RUNNING: Final = "jobs/restore/"
 ROLLBACK_MARK: Final = "r"
 """In the ID of a restore, it precedes the ID of a table rollback. Apart from the marks, an ID is hexadecimal."""
 ONE_KEY_MARK: Final = "k"
@@ -215,18 +214,18 @@ class RestoreRecords:
         self._control = control
 
     async def add(self, run: RestoreRun) -> None:
-        await self._control.put(RUNNING + run.id, _encode(run), expected_revision=0)
+        await self._control.put(RUNNING_RESTORES + run.id, _encode(run), expected_revision=0)
 
     async def exists(self, restore_id: str, bucket: BucketRecord) -> bool:
         """Return whether a restore was recorded. Raises `Unavailable` instead of relying on the local mirror."""
-        for prefix in (RUNNING, _ended_prefix(bucket)):
+        for prefix in (RUNNING_RESTORES, _ended_prefix(bucket)):
             if await self._control.get(prefix + restore_id) is not None:
                 return True
         return False
 
     async def running(self, restore_id: str = "") -> list[tuple[RestoreRun, int]]:
         """Return the unfinished restores, or one of them, with their revisions. A listing reads only the local mirror."""
-        items = await self._control.list(RUNNING + restore_id)
+        items = await self._control.list(RUNNING_RESTORES + restore_id)
         return [(_decode(item.value), item.revision) for item in items]
 
     async def snapshots_in_use(self, bucket: BucketRecord) -> dict[int, str]:
@@ -296,10 +295,10 @@ class RestoreRecords:
                 elif old.progress.changes or old.progress.failures:
                     old.progress.changes, old.progress.failures = [], []
                     await self._control.put(item.key, _encode(old))
-        await self._control.delete(RUNNING + run.id)
+        await self._control.delete(RUNNING_RESTORES + run.id)
 
     async def _swap(self, run: RestoreRun, revision: int) -> bool:
-        key, value = RUNNING + run.id, _encode(run)
+        key, value = RUNNING_RESTORES + run.id, _encode(run)
         return await self._control.put(key, value, expected_revision=revision) is not None
 
 

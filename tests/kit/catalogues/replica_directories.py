@@ -12,9 +12,10 @@ from typing import NamedTuple
 
 import apsw
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.partitioning import partitions_of
-from objstore.metadata.replicas.leader_assignments import KEY, LeaderAssignment
+from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
@@ -60,7 +61,7 @@ def roles_of(directories: Sequence[Path], bucket: str) -> Roles:
 
 
 def _drive(items: dict[str, bytes], partition: PartitionId) -> DriveId:
-    return DriveId(_NAMES.decode(items[KEY])[partition].leader)
+    return DriveId(_NAMES.decode(items[LEADERS_KEY])[partition].leader)
 
 
 def _items(directory: Path) -> dict[str, bytes]:
@@ -73,4 +74,8 @@ def _items(directory: Path) -> dict[str, bytes]:
 
 def _age(items: dict[str, bytes]) -> int:
     """Return the sum of the epochs handed out: the control store names leaders again at every start and every hand-over."""
-    return sum(name.epoch for name in _NAMES.decode(items[KEY])) if KEY in items else -1
+    return (
+        sum(name.epoch for name in _NAMES.decode(items[LEADERS_KEY]))
+        if LEADERS_KEY in items
+        else -1
+    )

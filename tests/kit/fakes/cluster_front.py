@@ -16,6 +16,7 @@ from types import SimpleNamespace
 from typing import Any, Self
 
 from objstore.clock import SystemClock
+from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import Item
 from objstore.cluster.peers.credentials import credentials_of
@@ -28,7 +29,7 @@ from objstore.drives.published import PublishedDirectory
 from objstore.integrity.store_reader import read_layout
 from objstore.membership.control.backup import encode_saved
 from objstore.membership.control.rebuild import EXPORT, Piece
-from objstore.membership.joining.root_keys import KEY, seal_keys_of
+from objstore.membership.joining.root_keys import seal_keys_of
 from objstore.metadata.nodes.export import EXPORT_PARTITION, PartitionExport
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
@@ -112,7 +113,7 @@ class ClusterFront:
             return items.get(key)
 
         control: Any = SimpleNamespace(get=get)
-        keys = Item(KEY, await seal_keys_of(control, self.directories, self._secret), 1)
+        keys = Item(ROOT_KEYS_KEY, await seal_keys_of(control, self.directories, self._secret), 1)
         for number, directory in enumerate(self.directories):
             handshake = Handshake(
                 node_id=f"n{number}", address=self.addresses[number], nodes=tuple(self.addresses)

@@ -7,12 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.config.settings import AccessSettings, Secret
 from objstore.drives.store_key import RESET_FILE
-from objstore.membership.joining.root_keys import KEY, shared_root_keys
+from objstore.membership.joining.root_keys import shared_root_keys
 from objstore.model.startup import StartupError
 from tests.kit.fakes.sealed_users import add_user, secret_of
 
@@ -98,7 +99,7 @@ def test_the_shared_keys_and_the_copies_of_a_node_repair_each_other(tmp_path):
             file.write_text("0" * 64)
             assert (await start(), file.read_bytes()) == (keys, intact)
 
-            await control.delete(KEY)
+            await control.delete(ROOT_KEYS_KEY)
             file.unlink()
             with pytest.raises(StartupError, match="no intact copy of the store key"):
                 await start()

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from objstore.clock import SystemClock
+from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in
@@ -18,7 +19,6 @@ from objstore.drives.control_mirror import FOLDER
 from objstore.drives.discovery import discover_directories
 from objstore.drives.startup_plan import decide
 from objstore.membership.joining.bootstrap import Bootstrapper, bootstrap_cluster
-from objstore.membership.joining.root_keys import KEY as ROOT_KEYS
 from objstore.membership.joining.standalone_migration import forget_control, standalone_store
 from objstore.membership.local.replicas import STORES
 from objstore.metadata.nodes.bootstrap import FOUNDED
@@ -78,7 +78,7 @@ def test_what_is_cut_off_goes_on(tmp_path, count):
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "etcd.sqlite") as control:
-            for last in ("cluster/begun", BUCKET, "rings/data/00000001", ROOT_KEYS):
+            for last in ("cluster/begun", BUCKET, "rings/data/00000001", ROOT_KEYS_KEY):
                 with pytest.raises(Cut):
                     await grow(directories, Etcd(control, last))
                 assert start_alone(directories).store == store_id
@@ -92,7 +92,7 @@ def test_what_is_cut_off_goes_on(tmp_path, count):
             assert "--join" in refusal.value.next_step
             await grow(directories, control)
             assert (await control.get(CLUSTER_KEY)).value.decode() == store_id
-            assert (await control.get("buckets/late")).value.decode() == ROOT_KEYS
+            assert (await control.get("buckets/late")).value.decode() == ROOT_KEYS_KEY
             assert await control.get("buckets/versions") is None
             assert await control.get(BUCKET)
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing, suppress
 
+from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.metadata.coordinator import driver as driver_module
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leader_assignments import KEY, decode_assignments
+from objstore.metadata.replicas.leader_assignments import decode_assignments
 from objstore.model.errors import NotLeader
 from objstore.tasks import background
 from tests.kit.fakes.followed import following
@@ -68,7 +69,7 @@ def test_coordinator_assigns_a_new_leader_on_a_failure_report_without_waiting_fo
             driver = CoordinatorDriver(
                 control, "a", layout=lambda: layouts[-1], has_failed=None, clock=float
             )
-            changes = control.watch(KEY, after_revision=await control.revision())
+            changes = control.watch(LEADERS_KEY, after_revision=await control.revision())
 
             def report(node, down):
                 driver.record_report(NodeReport(node, (f"r{node}",), down=(down,), ring_version=1))
