@@ -17,6 +17,7 @@ import msgspec
 import pytest
 
 from objstore.cluster import ring_builder, rings
+from objstore.cluster.control.keys import FOUNDED, FOUNDERS
 from objstore.cluster.control.store import Change, Item, Precondition
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import LEVEL_KEY
@@ -26,7 +27,7 @@ from objstore.consensus import ReplicaId
 from objstore.membership.local.catalog import publisher
 from objstore.metadata.coordinator import driver
 from objstore.metadata.nodes.availability import AvailabilityMonitor
-from objstore.metadata.nodes.bootstrap import FOUNDED, FOUNDERS, members_of
+from objstore.metadata.nodes.bootstrap import members_of
 from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap

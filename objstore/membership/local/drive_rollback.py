@@ -2,7 +2,7 @@
 
 A leader knows up to which entry each follower has acknowledged its log, and a follower knows what its leader has committed. A
 crash loses neither, so a shorter log means a rollback. The leader refills the log by itself, but the drive also lacks the shards
-written since the snapshot.
+written since then.
 
 That comparison takes one RPC at startup, but it misses a rollback if the other nodes have restarted too, or if the lost writes
 were in partitions without a replica on this node. After an unclean shutdown, `RollbackCheck` therefore looks for the shards.

@@ -224,8 +224,8 @@ class NodeHost(ReplicaHost):
         return tuple(p for p in self._serving if has_majority(self._voters[p].voters, online))
 
     def _on_running_nodes(self) -> Collection[ReplicaId]:
-        nodes = self._map.nodes - {self._node_id, *self._down}
-        return {replica for node in nodes for replica in self._map.replicas_on(node)}
+        voters = {voter for p in self._serving for voter in self._voters[p].voters}
+        return voters.difference(self._offline(voters))
 
     def _offline(self, replicas: Collection[ReplicaId]) -> tuple[ReplicaId, ...]:
         if not self._down:

@@ -137,7 +137,8 @@ class ClusterBackend(Backend):
         self.node.host.board.share(router, page)
 
     def serve_peers(self, path: RequestPath) -> None:
-        peers, gateway = self.peers, path.gateway
+        peers, gateway, drives = self.peers, path.gateway, self.drives
+        self.node.host.remote_in_service = lambda: set(map(ReplicaId, drives.remote_in_service()))
 
         async def bucket_names() -> Mapping[BucketId, str]:
             return {bucket.bucket_id: bucket.name async for bucket in gateway.registry.scan()}
@@ -247,7 +248,6 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
     await drives.poll()
-    replicas.node.host.remote_in_service = lambda: set(map(ReplicaId, drives.remote_in_service()))
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))
 
@@ -264,13 +264,12 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
     out_after_s = settings.storage.drive_out_after_s
-    inventory = DriveInventory(control, directories, out_after_s, drives.lists)
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
         catalog=replicas.node.catalog,
         directories=directories,
-        inventory=inventory,
+        inventory=DriveInventory(control, directories, out_after_s, drives.lists),
         drives=drives,
         distance=drives.distance,
         rings=rings,
