@@ -27,7 +27,7 @@ MAY_GROW = {
 NOT_RUN = {
     "integrity.backup.": _CHECK,
     "integrity.database_check.": _CHECK,
-    "membership.catalog_copies.": "Only `cluster recover` runs it. It copies a whole partition into a closed catalog file.",
+    "membership.recovery.catalog_copies.": "Only `cluster recover` runs it. It copies a whole partition into a closed file.",
     "metadata.replicas.unapplied.": _CHECK,
     "metadata.sqlite.extent_owners.": _CHECK,
     "metadata.sqlite.row_scan.": _CHECK,
