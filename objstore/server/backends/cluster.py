@@ -49,6 +49,7 @@ from objstore.membership.joining.auto_encryption import record_auto_encryption
 from objstore.membership.joining.root_keys import record_root_key, shared_root_keys
 from objstore.membership.joining.standalone_migration import forget_control
 from objstore.membership.local.catalog import open_catalog
+from objstore.membership.local.drive_rollback import RollbackCheck
 from objstore.membership.local.drives import (
     DriveOwner,
     open_local_drives,
@@ -119,7 +120,7 @@ class ClusterBackend(Backend):
         return self.node.host
 
     def replica_statistics(self) -> ReplicaStatistics:
-        return self.node.host.statistics(set(map(ReplicaId, self.drives.remote_in_service())))
+        return self.node.host.statistics(self.node.host.remote_in_service())
 
     def is_catalog_balanced(self) -> bool:
         return self.node.coordination.driver.is_balanced
@@ -136,7 +137,8 @@ class ClusterBackend(Backend):
         self.node.host.board.share(router, page)
 
     def serve_peers(self, path: RequestPath) -> None:
-        peers, gateway = self.peers, path.gateway
+        peers, gateway, drives = self.peers, path.gateway, self.drives
+        self.node.host.remote_in_service = lambda: set(map(ReplicaId, drives.remote_in_service()))
 
         async def bucket_names() -> Mapping[BucketId, str]:
             return {bucket.bucket_id: bucket.name async for bucket in gateway.registry.scan()}
@@ -275,13 +277,12 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
     out_after_s = settings.storage.drive_out_after_s
-    inventory = DriveInventory(control, directories, out_after_s, drives.lists)
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
         catalog=replicas.node.catalog,
         directories=directories,
-        inventory=inventory,
+        inventory=DriveInventory(control, directories, out_after_s, drives.lists),
         drives=drives,
         distance=drives.distance,
         rings=rings,
@@ -292,6 +293,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
             ),
             EtcdMembersJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
+            RollbackCheck(control, replicas.node.catalog, drives, rings, directories),
         ],
         notices=_notices(directories, differences, etcd.removed.notice()),
         peers=peers,
