@@ -14,7 +14,6 @@ from objstore.model.names import DriveId
 
 __all__ = [
     "CATALOG",
-    "MARKS",
     "OUT",
     "RETIRED",
     "Marks",
@@ -23,7 +22,6 @@ __all__ = [
     "write_mark",
 ]
 
-MARKS: Final = DRIVE_MARKS
 CATALOG: Final = "catalog"
 """The drive is offline, and its catalog replicas move to other drives."""
 OUT: Final = "out"

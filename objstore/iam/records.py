@@ -25,7 +25,6 @@ __all__ = [
     "LDAP_IDENTITIES",
     "LDAP_MAPPINGS",
     "POLICIES",
-    "PREFIX",
     "PROVIDERS",
     "SERVICE_ACCOUNTS",
     "SHARES",
@@ -47,7 +46,6 @@ __all__ = [
     "provider_arn",
 ]
 
-PREFIX: Final = IAM
 _ACCOUNT_DIGITS: Final = 12
 
 

@@ -12,7 +12,8 @@ from random import Random
 
 import pytest
 
-from objstore.cluster.drive_marks import CATALOG, MARKS
+from objstore.cluster.control.keys import DRIVE_MARKS
+from objstore.cluster.drive_marks import CATALOG
 from objstore.membership.health.loss_limits import serving_limit
 from objstore.membership.health.voter_survey import partition_voters
 from objstore.metadata.nodes import host
@@ -68,7 +69,7 @@ class Schedule:
 
     def heal(self):
         for replica in self.dead:
-            finish(self.cluster.etcd.put(MARKS + replica, CATALOG.encode()))
+            finish(self.cluster.etcd.put(DRIVE_MARKS + replica, CATALOG.encode()))
         self.wait(SETTLED_S)
 
     def lose_node(self):

@@ -23,6 +23,7 @@ import msgspec
 import xxhash
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
+from objstore.cluster.control.keys import BUCKETS, IAM, LINEAGE
 from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition, Stamp
 from objstore.model.versioned import RecordCodec
 
@@ -40,13 +41,12 @@ __all__ = [
     "repair_item",
 ]
 
-LINEAGE: Final = "cluster/lineage/"
 REPAIRS: Final = LINEAGE + "repair/"
 STAMPS: Final = LINEAGE + "stamp/"
 """Key prefix of the marker items that reveal an etcd rollback. Every write updates a marker in the same transaction."""
 SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
-_TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
+_TOMBSTONE_PREFIXES: Final = (IAM, BUCKETS)
 _TOMBSTONE_SLOTS: Final = 4096
 """The maximum number of tombstones in etcd. A tombstone records the deletion of a bucket or an IAM record.
 

@@ -19,6 +19,7 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import REMOVED, list_nodes
@@ -176,6 +177,8 @@ class AutoRebuild:
             position=tuple(control.position),
             fence=control.fence,
             nodes=tuple(r for r in records if r.has_drives and r.address and r.out != REMOVED),
+            owners={str(d): r.node for d, r in records_in(await control.list(DRIVES)).items()},
+            drives=self._node.home.found_drives,
             settled=tuple(settled),
             unsettled=tuple(node for node in heartbeats if node not in settled),
             voters=voters if settled else (),
@@ -193,6 +196,7 @@ class AutoRebuild:
                 position=peer.control_position,
                 fence=part.recoveries,
                 nodes=own.nodes,
+                owners=own.owners,
             )
         return {self._peers.address: own} | {peer.address: each for peer, each in responses.items()}
 

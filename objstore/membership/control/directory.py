@@ -99,6 +99,7 @@ class ControlDirectory:
         self.revision, self.get, self.list = control.revision, control.get, control.list
         self.put, self.delete, self.watch = control.put, control.delete, control.watch
         self._mirror_at, self._member_at = location.mirror, location.member
+        self.found_drives: Final = location.drive_ids
         self._find_drives = location.drives
         self._following = following
         self._member = member

@@ -154,12 +154,11 @@ class EtcdNode:
         self.program: Final = setup.program
         self.control: Final = control
         self.home: Final = place(self if setup.program else None)
-        roster, directory = peers.roster, setup.program and setup.location.member
-        self.admission: Final = directory and Admission(
-            RetryingControlStore(control),
-            NodeId(roster.node_id),
-            roster.address,
-            directory / FOLDER,
+        node, directory = NodeId(peers.roster.node_id), setup.location.member
+        self.admission: Final = (
+            Admission(RetryingControlStore(control), node, peers.address, directory / FOLDER)
+            if setup.program and directory
+            else None
         )
         """None if this node cannot run a member, and so has nothing to test."""
         peers.router.register(PART, lambda _: self.part())

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from objstore.cluster.etcd.member_files import has_member_data, read_fence
 from objstore.drives.control_mirror import FOLDER, mirror_in
+from objstore.drives.labels import read_labels
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
 from objstore.storage.layout import read_identity
@@ -28,6 +29,7 @@ class ControlLocation(NamedTuple):
     member: Path | None = None
     directories: Sequence[Path] = ()
     node: NodeId = NodeId("")
+    drive_ids: tuple[str, ...] = ()
 
     def drives(self) -> list[Path]:
         """Return the directories that hold a working drive of this node now. Blocks."""
@@ -65,7 +67,10 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
         return ControlLocation(None, next(iter(blank), None))
     ages = {directory: mirror_in(directory) for directory in usable}
     member = max(usable, key=lambda directory: (has_member(directory), ages[directory]))
-    return ControlLocation(max([member, *usable], key=ages.__getitem__), member, directories, node)
+    ids = tuple(label.drive for label in read_labels(own).values())
+    return ControlLocation(
+        max([member, *usable], key=ages.__getitem__), member, directories, node, ids
+    )
 
 
 def _owner(directory: Path) -> str | None:

@@ -17,12 +17,11 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from objstore.cluster.control.keys import IAM, LEADERS_KEY, TARGETS
 from objstore.cluster.control.lineage import STAMPS, ControlDump, Fork
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.consensus import Epoch
-from objstore.iam.records import PREFIX as IAM
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
-from objstore.metadata.replicas.leader_assignments import KEY as LEADERS_KEY
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import BucketName
 from objstore.model.objects import BucketRecord
@@ -33,7 +32,7 @@ __all__ = ["Merge", "Side", "merge"]
 
 Side = Literal["mirror", "etcd"]
 
-_DECIDED_BY_OPERATOR: Final = (BUCKETS, IAM, "keys/", "rings/", "targets/")
+_DECIDED_BY_OPERATOR: Final = (BUCKETS, IAM, "keys/", "rings/", TARGETS)
 _ASSIGNMENTS: Final[RecordCodec[tuple[LeaderAssignment, ...]]] = RecordCodec(
     tuple[LeaderAssignment, ...], version=1
 )

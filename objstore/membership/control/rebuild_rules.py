@@ -34,6 +34,10 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the newest rebuild that has begun."""
     nodes: tuple[NodeRecord, ...]
     """The nodes with drives, according to its mirror."""
+    owners: Mapping[str, str]
+    """The node of each drive, according to its mirror."""
+    drives: tuple[str, ...] = ()
+    """The drives with which it has started."""
     settled: tuple[str, ...] = ()
     unsettled: tuple[str, ...] = ()
     """The IDs of the other nodes that have responded since this one started. They may have changes that it lacks."""
@@ -64,8 +68,8 @@ class Decision(NamedTuple):
 
 def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     """Decide on a rebuild from the evidence of the nodes that respond, by address."""
-    nodes = max(reports.values(), key=lambda each: Position.of(each.position).order).nodes
-    recorded = {node.node_id: node for node in nodes}
+    nodes = _recorded_nodes(reports.values())
+    recorded = {str(node.node_id): node for node in nodes}
     present = {
         address: each
         for address, each in reports.items()
@@ -75,13 +79,26 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     fence = max(each.fence for each in reports.values())
     # A node that has missed the last rebuild knows nothing about the etcd that it created.
     informed = [each for each in witnesses.values() if each.fence == fence]
-    able = {address for address, each in present.items() if each.member.has_drive}
+    able = {address for address, each in reports.items() if each.member.has_drive}
     needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
         nodes, able, informed, etcd
     )
     is_lost = _is_lost(reports, etcd, fence)
     founder = min(able & witnesses.keys(), default="") if is_lost and not needed else ""
     return Decision(is_lost, sorted(needed), founder)
+
+
+def _recorded_nodes(reports: Collection[Evidence]) -> list[NodeRecord]:
+    """Return the nodes in the newest mirror, except those that cannot have stored anything.
+
+    A node that starts without its drives registers under a new ID, and takes over their records. That ID ends with the process.
+    """
+    newest = max(reports, key=lambda each: Position.of(each.position).order)
+    found = {drive for each in reports for drive in each.drives}
+    real = {each.node_id for each in reports} | {
+        node for drive, node in newest.owners.items() if drive not in found
+    }
+    return [node for node in newest.nodes if node.node_id in real]
 
 
 def _missing_mirrors(

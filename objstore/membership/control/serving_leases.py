@@ -23,6 +23,7 @@ import structlog
 
 from objstore import timeouts
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.keys import IAM, LEASES
 from objstore.cluster.control.lease import WAIT_S, Lease
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.problems import (
@@ -35,7 +36,6 @@ from objstore.cluster.control.problems import (
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import Write
 from objstore.cluster.nodes import REMOVED, NodeRecord
-from objstore.iam.records import PREFIX as IAM
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
@@ -44,8 +44,6 @@ from objstore.tasks import cancel_and_wait, until_tick
 
 __all__ = ["LEASES", "ServingLeases"]
 
-LEASES: Final = "leases/"
-"""Key prefix of the leases that are renewed through etcd. The node ID follows it."""
 _USABLE_SHARE: Final = 0.9 / 1.1
 """The holder ends its lease early, because its clock may run 10% slow and a writer's 10% fast. chrony slews by up to 8.3%."""
 _OLD_LEASE_S: Final = 1.8

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from objstore.cluster.control.keys import HEALTH_PROBE_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
@@ -50,7 +51,6 @@ _QUEUE: Final = Method[None, tuple[Extent, ...] | None]("repair.queue", 3.0)
 """Returns the extents in those queues, or None if there are too many or they cannot be read."""
 _QUEUED_MAX: Final = 256
 _MISPLACED_MAX: Final = 4096
-_PROBE_KEY: Final = "probe"
 _PROBE_S: Final = 4.0
 _LEADERLESS_S: Final = 2.0
 """How long a survey looks for a partition's leader. During a leadership transfer, no node reports the partition."""
@@ -160,7 +160,7 @@ async def _control_error(control: ControlStore) -> str:
     """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
     try:
         async with asyncio.timeout(_PROBE_S):
-            await control.put(_PROBE_KEY, b"", expected_revision=1)
+            await control.put(HEALTH_PROBE_KEY, b"", expected_revision=1)
     except TimeoutError:
         return "etcd does not respond"
     except ObjstoreError as error:

@@ -18,9 +18,7 @@ from objstore.model.errors import OperationAborted
 from objstore.model.names import PartitionId
 from objstore.model.versioned import RecordCodec
 
-__all__ = ["KEY", "LeaderAssignment", "LeaderAssignments", "decode_assignments"]
-
-KEY: Final = LEADERS_KEY
+__all__ = ["LeaderAssignment", "LeaderAssignments", "decode_assignments"]
 
 
 class LeaderAssignment(msgspec.Struct, frozen=True, array_like=True):

@@ -13,7 +13,6 @@ import random
 import sys
 import tempfile
 import traceback
-import warnings
 from pathlib import Path
 
 from tests.kit.control_simulation.cluster import Violation
@@ -24,6 +23,8 @@ from tests.kit.control_simulation.network import Network
 from tests.kit.control_simulation.scenario import Scenario
 from tests.kit.control_simulation.seams import Seams
 from tests.needs import TMPFS
+
+_BATCH = 40
 
 
 def play(seams: Seams, seed: int, folder: str, options: argparse.Namespace) -> bool:
@@ -45,8 +46,23 @@ def play(seams: Seams, seed: int, folder: str, options: argparse.Namespace) -> b
     sys.stdout.write("\n".join([*lines, ""]).replace(f"{folder}/", ""))
     sys.stdout.flush()
     cluster.close()
-    seams.install(EtcdModel(Network(SimulatedLoop(), chance), chance), chance)
     return not failure
+
+
+def play_batch(seams: Seams, seeds: range, options: argparse.Namespace) -> bool:
+    """Return whether a seed has failed.
+
+    Killed nodes leave suspended coroutines behind, whose cleanup must never run. So nothing is freed until this process ends.
+    """
+    gc.disable()
+    parent, has_failed = TMPFS if TMPFS.is_dir() else tempfile.gettempdir(), False
+    for seed in seeds:
+        with tempfile.TemporaryDirectory(dir=parent) as folder:
+            has_failed |= not play(seams, seed, folder, options)
+        os.closerange(3, 1024)
+        if has_failed and not options.keep_going:
+            break
+    return has_failed
 
 
 def main() -> int:
@@ -69,18 +85,11 @@ def main() -> int:
     options = parser.parse_args()
     if options.mutant:
         mutate(options.mutant)
-    parent = TMPFS if TMPFS.is_dir() else tempfile.gettempdir()
-    seams, has_failed = Seams(), False
-    # Killed processes leave suspended coroutines and open files behind. They are discarded between two seeds.
-    sys.unraisablehook = lambda _error: None
-    warnings.simplefilter("ignore", RuntimeWarning)
-    gc.disable()
-    gc.freeze()
-    for seed in range(options.seed, options.seed + options.count):
-        with tempfile.TemporaryDirectory(dir=parent) as folder:
-            has_failed |= not play(seams, seed, folder, options)
-            gc.collect()
-            os.closerange(3, 1024)
+    seams, seeds, has_failed = Seams(), range(options.seed, options.seed + options.count), False
+    for start in range(0, len(seeds), _BATCH):
+        if not (pid := os.fork()):
+            os._exit(play_batch(seams, seeds[start : start + _BATCH], options))
+        has_failed |= bool(os.waitpid(pid, 0)[1])
         if has_failed and not options.keep_going:
             break
     return has_failed

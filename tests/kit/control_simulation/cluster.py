@@ -42,7 +42,7 @@ class Violation(Exception):
 
 class _Change(NamedTuple):
     exists: bool
-    is_by_client: bool
+    applies_at_once: bool
     """A client's change applies on every serving node at once. One that a node makes for itself must only never be lost."""
 
 
@@ -94,11 +94,9 @@ class Cluster:
         structlog.configure(processors=[self._log])
 
     def close(self) -> None:
-        """Drop every global reference to this cluster."""
         for host in self.hosts:
             host.kill()
         apsw.connection_hooks.clear()
-        structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())
 
     def note(self, text: str, source: str = "*") -> None:
         self.trace.append(f"{self.loop.now_s - self._started_s:8.3f} {source} {text}")
@@ -139,7 +137,7 @@ class Cluster:
 
     async def change(self, host: Host, node: Node, *, is_by_client: bool) -> bool:
         """Create, rewrite or delete an item through a node. Return whether that was acknowledged."""
-        control = node.etcd.home.control
+        control, is_calm = node.etcd.home.control, self._is_calm()
         store, key, exists = (
             node.store if is_by_client else control,
             f"{_CHANGES}{next(self._numbers)}",
@@ -156,7 +154,9 @@ class Cluster:
             if await (store.put(key, b"") if exists else store.delete(key)):
                 # A node that the others cannot hear may lose what it writes for itself. Nothing can act on such a change.
                 if is_by_client or self._is_heard(host):
-                    self.acknowledged[key] = _Change(exists, is_by_client)
+                    # With drive tolerance 1, a node that reaches no majority also acknowledges, as the manual says.
+                    applies_at_once = control.is_rebuilt_if_lost() or (is_calm and self._is_calm())
+                    self.acknowledged[key] = _Change(exists, is_by_client and applies_at_once)
                     self.note(
                         f"acknowledged to {'a client' if is_by_client else 'itself'}: {'put' if exists else 'delete'} {key}",
                         host.name,
@@ -164,6 +164,14 @@ class Cluster:
                     self.check_serving_nodes()
                 return True
         return False
+
+    def _is_calm(self) -> bool:
+        hosts = [
+            host
+            for host in self.running()
+            if self._is_heard(host) and host.process.disk_s < 1 and not host.failed
+        ]
+        return hosts == self.hosts and not self.network.cut
 
     def _is_heard(self, host: Host) -> bool:
         views = (view for node in self.running().values() for view in node.peers.views())
@@ -184,7 +192,7 @@ class Cluster:
         for host, node in self.running().items():
             with suppress(apsw.Error):
                 for key in self.missing_on(node) if node.is_serving else ():
-                    if self.acknowledged[key].is_by_client:
+                    if self.acknowledged[key].applies_at_once:
                         self.violate(f"lost change: {host} serves without the change of {key}")
 
     def _check_commit(self, entry: Entry) -> None:

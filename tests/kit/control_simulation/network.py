@@ -7,6 +7,7 @@ import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from contextvars import Context
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from objstore.cluster.peers.dial import CONNECT_S, Dialed
@@ -62,7 +63,7 @@ class Network:
     async def cross(self, route: Route, to: SimulatedProcess | None = None) -> None:
         """Wait until a message has arrived."""
         arrived = self.loop.create_future()
-        self.send(route, to, lambda: arrived.done() or arrived.set_result(None))
+        self.send(route, to, _finish, arrived, b"")
         await arrived
 
     @asynccontextmanager
@@ -70,7 +71,7 @@ class Network:
         route = Route(PROCESS.get().host, address.partition(":")[0], RPC)
         async with asyncio.timeout(CONNECT_S):
             listener = self.listeners.get(address)
-            await self.cross(route, listener and listener.process)
+            await self.cross(route, listener.process if listener else None)
         if listener is None or not listener.process.is_alive:
             raise ConnectionRefusedError
         own, now = local.handshake(), local.clock.now()
@@ -109,7 +110,7 @@ class BulkPool:
     def __init__(
         self, network: Network, address: str, local: LocalNode, *_: object, **__: object
     ) -> None:
-        self._dial = lambda: network.dial(address, local)
+        self._dial = partial(network.dial, address, local)
 
     async def exchange(
         self, method: str, _body: bytes, payload: Sequence[bytes], *, deadline_s: float
