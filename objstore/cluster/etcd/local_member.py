@@ -204,7 +204,8 @@ class LocalMember:
                 if (start := await self._start_options()) is not None:
                     await self._run_once(start)
             except ObjstoreError as error:
-                await self._explain(error)
+                with suppress(OSError):
+                    await self._explain(error)
             except OSError as error:
                 self._warn("etcd_has_no_drive", str(error))
             finally:
@@ -484,7 +485,7 @@ class LocalMember:
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
         self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
-        if diagnosis.is_removed and not self._is_joining:
+        if diagnosis.is_removed:
             # The member list cannot show this if a member on other volumes has taken the same address.
             self._warn("etcd_was_removed", str(self._own))
             self._files.set_aside()

@@ -142,9 +142,10 @@ class AutoRebuild:
         control, watch = self._control, self._peers.watch
         while True:
             await asyncio.sleep(until_tick(_CHECK_S))
-            if not (
-                self._setting.is_on() and control.is_following and (offline := self._offline())
-            ):
+            if not (self._setting.is_on() and control.is_following):
+                continue
+            if not (offline := self._offline()) and self._node.has_drive:
+                self._settled = _Settled({})
                 continue
             heartbeats, before = {n: watch.heartbeats[n] for n in offline}, control.position
             with suppress(Unavailable):
@@ -166,7 +167,7 @@ class AutoRebuild:
     async def _evidence(self) -> Evidence:
         control, heartbeats = self._control, self._peers.watch.heartbeats
         counts, recoveries, voters = self._settled
-        if recoveries != control.fence:  # A rebuilt etcd begins with one voter.
+        if voters and recoveries != control.fence:  # A rebuilt etcd begins with one voter.
             founder = self._recovery.founders.get(control.fence)
             voters = (founder,) if founder else ()
         settled = [node for node, count in counts.items() if voters and heartbeats[node] == count]
@@ -181,7 +182,7 @@ class AutoRebuild:
             drives=self._node.home.found_drives,
             settled=tuple(settled),
             unsettled=tuple(node for node in heartbeats if node not in settled),
-            voters=voters if settled else (),
+            voters=voters,
         )
 
     async def _collect(self) -> dict[str, Evidence]:

@@ -209,6 +209,10 @@ class EtcdNode:
     def is_serving(self) -> bool:
         return self._member is not None and self._member.serving.is_set()
 
+    @property
+    def has_drive(self) -> bool:
+        return self.home.has_drive and self.program is not None
+
     def start(self, folder: Path) -> None:
         self._folder, self._is_stopped = folder, False
         self.process.begin()
@@ -245,8 +249,7 @@ class EtcdNode:
         raise Unavailable("not a peer", peer=str(node))
 
     async def part(self) -> MemberReport:
-        recoveries = await self.recoveries()
-        has_drive = self.home.has_drive and self.program is not None
+        recoveries, has_drive = await self.recoveries(), self.has_drive
         if self._member is not None and not self._is_stopped:
             with suppress(OSError):  # Its drive has just failed.
                 part = self._member.part

@@ -366,9 +366,11 @@ class Recovery:
 
     async def _plan(self, lost: Collection[str], found: ControlDump | None) -> _Plan | None:
         """Plan an operator's rebuild. Return None if etcd, whose content is `found`, serves the cluster."""
+        if found and found.cluster and self._local_etcd is None:
+            return None
         states, silent = await self._collect_states()
         fence = max(each.fence for each in states)
-        if found and found.cluster and (found.recoveries >= fence or self._local_etcd is None):
+        if found and found.cluster and found.recoveries >= fence:
             return None
         if found and found.items and not (found.cluster or found.recoveries):
             raise InvalidArgument(

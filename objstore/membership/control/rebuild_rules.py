@@ -42,7 +42,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     unsettled: tuple[str, ...] = ()
     """The IDs of the other nodes that have responded since this one started. They may have changes that it lacks."""
     voters: tuple[str, ...] = ()
-    """The addresses of the etcd voters, as last seen while the `settled` nodes were offline."""
+    """The addresses of the etcd voters, as last seen while a node was offline or this one had no drive."""
 
 
 class EtcdView(NamedTuple):
@@ -79,12 +79,12 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     fence = max(each.fence for each in reports.values())
     # A node that has missed the last rebuild knows nothing about the etcd that it created.
     informed = [each for each in witnesses.values() if each.fence == fence]
-    able = {address for address, each in reports.items() if each.member.has_drive}
+    able = {address: each.member for address, each in reports.items() if each.member.has_drive}
     needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
         nodes, able, informed, etcd
     )
     is_lost = _is_lost(reports, etcd, fence)
-    founder = min(able & witnesses.keys(), default="") if is_lost and not needed else ""
+    founder = min(able.keys() & witnesses.keys(), default="") if is_lost and not needed else ""
     return Decision(is_lost, sorted(needed), founder)
 
 
@@ -114,12 +114,23 @@ def _missing_mirrors(
 
 
 def _unfenced(
-    nodes: Sequence[NodeRecord], able: set[str], informed: Sequence[Evidence], etcd: EtcdView
+    nodes: Sequence[NodeRecord],
+    able: Mapping[str, MemberReport],
+    informed: Sequence[Evidence],
+    etcd: EtcdView,
 ) -> set[str]:
-    """Apply rule 3 to every known list of voters. Without a list, any node may be a voter, also one that is out."""
-    known = [(set(v), len(v)) for v in (etcd.voters, *(each.voters for each in informed)) if v]
-    groups = known or [({node.address for node in nodes}, etcd.size)]
-    return {at for group, size in groups if 2 * len(group - able) > size for at in group - able}
+    """Apply rule 3 to every known list of voters."""
+    lists = [set(each.voters) for each in informed if each.voters]
+    if (
+        not lists
+    ):  # Any other node may be a voter, also one that is out. It may even be the only one.
+        others = {node.address for node in nodes} - able.keys()
+        known = [at for at, member in able.items() if member.has_data and not member.is_joining]
+        lists = [others.union(known)]
+    lists.append(set(etcd.voters or ()))
+    return {
+        at for voters in lists if 2 * len(rest := voters - able.keys()) > len(voters) for at in rest
+    }
 
 
 def _is_lost(reports: Mapping[str, Evidence], etcd: EtcdView, fence: int) -> bool:

@@ -165,7 +165,7 @@ async def open_local_drives(
     With `is_held`, a new node receives no data until it is admitted.
     """
     cluster, directories = settings.cluster, settings.storage.dirs
-    replaced = await _replaced_nodes(control, owner.node, cluster)
+    replaced = await _replaced_nodes(control, owner.node, settings)
     known = await read_remote_control(control)
     former = {node.node_id for node in replaced}
     inherited = {
@@ -217,16 +217,25 @@ def _refuse_data_node(record: NodeRecord | None) -> None:
 
 
 async def _replaced_nodes(
-    control: ControlStore, own: NodeId, cluster: ClusterSettings
+    control: ControlStore, own: NodeId, settings: Settings
 ) -> Sequence[NodeRecord]:
     """Return the records at this node's address that it takes over.
 
-    A node that has drives of its own takes over none: it was only given another node's former address.
+    A node that has drives of its own was only given another node's former address. The exception is an interrupted takeover,
+    which has left the directories of one machine divided between two records.
     """
-    if any(record.node == own for record in records_in(await control.list(DRIVES)).values()):
-        return ()
-    nodes = (await list_nodes(control)).values()
-    return [node for node in nodes if node.address == own_node(cluster) and node.node_id != own]
+    drives = records_in(await control.list(DRIVES)).values()
+    held = {record.path for record in drives if record.node == own}
+    vacant = {str(directory.absolute()) for directory in settings.storage.dirs} - held
+
+    def is_remnant(node: NodeRecord) -> bool:
+        paths = {record.path for record in drives if record.node == node.node_id}
+        return node.is_data_node and paths <= vacant
+
+    here = [
+        n for n in (await list_nodes(control)).values() if n.address == own_node(settings.cluster)
+    ]
+    return [node for node in here if node.node_id != own and (not held or is_remnant(node))]
 
 
 def _as_replacement(

@@ -68,8 +68,8 @@ async def prepare(group):
         drive = DriveRecord(node.replica, "/mnt", node=node.name)
         await control.put(DRIVES + node.replica, msgspec.json.encode(drive))
         peers, clock = list(node.links.values()), SystemClock()
-        seat = Seat(node.name, None, lambda: asyncio.sleep(0, 3))
-        home = SimpleNamespace(control=node.control)
+        seat = Seat(node.name, None, lambda: asyncio.sleep(0, 3), None)
+        home = SimpleNamespace(control=node.control, member_folder=None)
         Recovery(home, group.etcd, peers, clock, seat).register(node.router)
         label(home := group.directory / node.name, node)
         listed = [DataDirectory(home, node.replica, drive=object())]

@@ -6,6 +6,7 @@ import pytest
 
 from objstore.cli.cluster.backup import restore_copy
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.lineage import SESSIONS
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.rings import DATA_RINGS, ring_key
@@ -49,8 +50,13 @@ def test_a_later_ring_never_gets_the_number_of_one_that_was_forgotten():
 
 def test_a_new_etcd_gets_all_but_the_steward_and_the_name():
     """Who was the steward writes by revisions of the old one; the name says that everything is there, and comes last."""
-    content = recovered_content({item.key: item.value for item in ITEMS})
-    assert content.keys() == {RECOVERIES_KEY, "buckets/a", ring_key(DATA_RINGS, 3)}
+    content = recovered_content({item.key: item.value for item in ITEMS} | {SESSIONS + "old": b""})
+    assert content.keys() == {
+        RECOVERIES_KEY,
+        f"{SESSIONS}{1:016x}",
+        "buckets/a",
+        ring_key(DATA_RINGS, 3),
+    }
     assert content[RECOVERIES_KEY] == b"1"
     assert recovered_content(content)[RECOVERIES_KEY] == b"2"
 

@@ -199,6 +199,6 @@ def test_startup_finds_the_newest_mirror_and_the_member_in_any_position(tmp_path
     give_member_data(old)
     give_member_data(foreign)
     for order in ([bare, foreign, old, new], [new, old, foreign, bare]):
-        assert locate_control(order, "own") == ControlLocation(mirror=new, member=old)
+        assert locate_control(order, "own")[:2] == (new, old)
     assert locate_control([foreign, bare], "own") == ControlLocation(mirror=None, member=bare)
     assert not any(bare.iterdir())

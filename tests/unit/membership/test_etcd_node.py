@@ -16,8 +16,8 @@ from objstore.cluster.nodes import DRAINED, GATEWAY, NEW, NODES, REMOVED, STORAG
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
-from objstore.config.settings import ClusterSettings
-from objstore.membership.control.etcd_node import EtcdNode
+from objstore.membership.control.etcd_node import EtcdNode, NodeSetup
+from objstore.membership.control.location import ControlLocation
 from objstore.membership.control.removal import node_address
 from tests.kit.fakes.peer_nodes import node
 
@@ -26,17 +26,20 @@ class Subject:
     """Node `b`. Every other node responds, and the nodes in `members` run etcd."""
 
     def __init__(self, folder, monkeypatch, founders=()):
-        secret = folder / "cluster.key"
-        secret.write_text(new_secret(bytes(32)).text, encoding="ascii")
-        settings = ClusterSettings(peer_address="b:9002", join=("a",), cluster_secret_file=secret)
         roster = Roster(address="b:9002", node_id="b", founders=founders, provisional=founders)
         self.peers = Peers(node("b"), [], roster=roster)
         self.members, self.without_program = "a", ""
-        self.node = EtcdNode(settings, self.peers, had_part=False)
         self.loaded = asyncio.Event()
-        self.node.control = SimpleNamespace(
-            loaded=self.loaded, cluster="", position=Position(), list=self._no_items
+        control = SimpleNamespace(
+            loaded=self.loaded,
+            cluster="",
+            position=Position(),
+            list=self._no_items,
+            awaits_rebuild=False,
         )
+        home = SimpleNamespace(is_open=False, has_drive=False)
+        setup = NodeSetup([new_secret(bytes(32))], None, None, ControlLocation(folder, folder))
+        self.node = EtcdNode(setup, self.peers, control, lambda _member: home)
         self.node._is_stopped = False
         self.node._member = SimpleNamespace(
             part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
@@ -94,7 +97,6 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
         subject.record("abc")
         assert await target_size() == 0
         subject.loaded.set()
-        subject.node.home = SimpleNamespace(is_open=False, has_drive=False)
         assert await target_size() == 0
         subject.node.home.is_open = True
         assert await target_size() == 3
@@ -136,7 +138,7 @@ def test_a_member_that_hangs_is_missing_and_a_problem(tmp_path, monkeypatch) -> 
 def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
     subject = Subject(tmp_path, monkeypatch)
     subject.record("abc", gateways="g")
-    servers = ServerPool(subject.node.etcd(), exchange=None)
+    servers = ServerPool(subject.node.etcd, exchange=None)
 
     def hosts():
         return "".join(endpoint.host for endpoint in servers.by_preference())

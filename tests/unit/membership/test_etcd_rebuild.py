@@ -2,10 +2,49 @@
 
 from __future__ import annotations
 
-import pytest
+import asyncio
+from contextlib import closing
 
+import pytest
+from msgspec.structs import replace
+
+from objstore.cluster.control.keys import CLUSTER_KEY, RECOVERIES_KEY
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.replica import ControlReplica
+from objstore.cluster.control.store import Item
 from objstore.cluster.etcd.initial_members import MemberReport, MemberState
-from objstore.membership.control.auto_rebuild import is_rebuild_due
+from objstore.cluster.nodes import ABSENT, STORAGE, NodeRecord
+from objstore.membership.control.rebuild_rules import EtcdView, Evidence, decide
+
+
+def evidence(nodes, settled="", out=""):
+    """`D` has member data, `S` also serves, `J` is joining, `-` has no data, `e` has empty volumes, and `?` is silent."""
+    states = dict(zip("abcde", nodes, strict=False))
+    records = tuple(NodeRecord(n, n, roles=(STORAGE,), out=ABSENT * (n in out)) for n in states)
+    return {
+        name: Evidence(
+            node_id="new" if state == "e" else name,
+            member=MemberReport(
+                MemberState.MEMBER,
+                "",
+                has_data=state in "DSJ",
+                has_drive=state != "e",
+                is_joining=state == "J",
+                is_serving=state == "S",
+            ),
+            position=() if state == "e" else (0, 0, 7),
+            fence=0,
+            nodes=records,
+            owners={f"{node}1": node for node in states},
+            settled=tuple(settled),
+        )
+        for name, state in states.items()
+        if state != "?"
+    }
+
+
+def view(members):
+    return EtcdView(None, members, 3)
 
 
 @pytest.mark.parametrize(
@@ -30,19 +69,62 @@ from objstore.membership.control.auto_rebuild import is_rebuild_due
 def test_etcd_is_rebuilt_only_if_it_is_lost_and_no_change_can_be_missing(
     nodes, members, settled, is_due
 ):
-    """`D` has member data, `S` also serves, `J` is joining, `-` has no data, and `?` is silent."""
-    states = dict(zip("abcde", nodes, strict=False))
-    reports = {
-        name: MemberReport(
-            MemberState.MEMBER,
-            "",
-            has_data=state != "-",
-            is_joining=state == "J",
-            is_serving=state == "S",
-            settled=tuple(settled),
-        )
-        for name, state in states.items()
-        if state != "?"
-    }
-    silent = states.keys() - reports.keys()
-    assert is_rebuild_due(reports, silent, members, len(members or "abc")) == is_due
+    assert bool(decide(evidence(nodes, settled), view(members)).founder) == is_due
+
+
+def test_a_stale_node_waits_for_the_nodes_on_empty_volumes():
+    assert decide(evidence("eeD"), view(None)) == (True, ["a", "b"], "")
+    assert decide(evidence("e-D"), view(None)) == (True, ["a"], "")
+    assert decide(evidence("e-D", "a"), view(None)) == (True, [], "b")
+
+
+def test_a_node_that_is_out_is_no_witness_but_may_be_a_voter():
+    assert decide(evidence("?-D", "a", out="b"), view("abc")).needed == ["a"]
+    assert decide(evidence("??--", out="ab"), view(None)).needed == ["a", "b"]
+    assert decide(evidence("?---", out="a"), view(None)).needed == ["a"]
+    assert decide(evidence("?--D", out="a"), view(None)).founder == "b"
+
+
+def test_a_node_is_not_settled_if_a_witness_has_heard_from_it_since():
+    reports = evidence("?-D", "a")
+    reports["c"] = replace(reports["c"], settled=(), unsettled=("a",))
+    assert decide(reports, view("abc")).needed == ["a"]
+
+
+def test_the_only_voter_of_a_rebuilt_etcd_is_needed():
+    reports = {at: replace(each, voters=("a",)) for at, each in evidence("?--", "a").items()}
+    assert decide(reports, view(None)).needed == ["a"]
+
+
+def test_an_interrupted_rebuild_is_repeated_although_the_old_etcd_serves():
+    reports = evidence("SS-")
+    assert not decide(reports, EtcdView(0, "abc", 3)).is_lost
+    reports["c"] = replace(reports["c"], fence=1)
+    assert decide(reports, EtcdView(0, "abc", 3)).founder == "a"
+    assert not decide(reports, EtcdView(1, "a", 3)).is_lost
+
+
+def test_the_drives_of_a_node_count_for_an_id_that_it_had_without_them():
+    reports = evidence("D--")
+    reports["a"] = replace(reports["a"], node_id="before")
+    assert decide(reports, view("abc")).needed == ["a"]
+    reports["a"] = replace(reports["a"], drives=("a1",))
+    assert decide(reports, view("abc")).founder == "b"
+
+
+@pytest.mark.parametrize(("recoveries", "revision", "kept"), [(0, 9, 0), (0, 3, 1), (1, 9, 1)])
+def test_a_mirror_that_may_have_more_changes_is_set_aside(tmp_path, recoveries, revision, kept):
+    old = {CLUSTER_KEY: Item(CLUSTER_KEY, b"c", 1), "user": Item("user", b"", 5)}
+    new = {RECOVERIES_KEY: Item(RECOVERIES_KEY, b"%d" % recoveries, 2)}
+
+    async def scenario():
+        with closing(ControlReplica("drive", tmp_path / "control.sqlite")) as replica:
+            await replica.load_dump(old, 5)
+            await replica.load_dump(new, revision)
+
+    asyncio.run(scenario())
+    copies = [*tmp_path.glob("overruled/control-0-5.sqlite")]
+    assert len(copies) == kept
+    for path in copies:
+        with closing(ControlReader(path)) as reader:
+            assert reader.list("", after="", limit=0) == [*old.values()]

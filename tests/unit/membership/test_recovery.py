@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -15,10 +16,9 @@ from objstore.membership.control.rebuild import (
     PLAN_REBUILD,
     RECOVER,
     Recovery,
-    RecoveryState,
     Seat,
-    judge,
 )
+from objstore.membership.control.rebuild_rules import RecoveryState, judge
 from objstore.model.errors import InvalidArgument
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient, router_with
@@ -52,14 +52,15 @@ def node(address, etcd, revision, peers=(), recoveries=0):
         cluster="c",
         position=Position(recoveries, 0, revision),
         is_following=False,
-        is_rebuilt_if_lost=False,
+        is_rebuilt_if_lost=bool,
         reconnect=lambda: None,
-        on_wrong_etcd=lambda: None,
+        fence=recoveries,
+        reach=lambda _: asyncio.sleep(0),
         revision=lambda: asyncio.sleep(0, revision),
         list=lambda _: asyncio.sleep(0, items),
     )
     home = SimpleNamespace(control=mirror, join=lambda: None, member_folder=None)
-    seat = Seat(address, None, lambda: asyncio.sleep(0, 3))
+    seat = Seat(address, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(etcd))
     recovery = Recovery(home, etcd, peers, SystemClock(), seat)
     client = RouterClient(router_with(recovery.register), address)
     client.is_connected = True
@@ -82,9 +83,6 @@ def test_a_mirror_from_before_an_earlier_recovery_is_not_the_newest():
 def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
     async def scenario():
         etcd = MemoryEtcd()
-        etcd.list = etcd.watch = etcd.delete = (
-            None  # Part of a control store, but not needed to fill one.
-        )
         called = node("n1", etcd, 5, [node("n2", etcd, 9)])
         plan = await PLAN_REBUILD.call(called, [])
         assert (plan.source, etcd.items) == ("n2", {})

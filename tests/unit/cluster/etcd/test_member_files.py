@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.member_files import MemberFiles
+from objstore.cluster.etcd.member_files import MemberFiles, read_fence
 
 OWN = NodeAddress("10.0.0.1", 9002)
 
@@ -50,7 +50,7 @@ def test_disaster_recovery_keeps_the_old_etcd_data_and_uses_a_new_cluster_token(
         assert files.has_data()
         files.record_served()
         files.bootstrap_alone(number)
-        assert files.recoveries() == number
+        assert read_fence(files.directory) == files.generation() == number
         assert not files.has_data()
         assert (files.directory / "lost" / "member" / "wal" / f"{number}.wal").exists()
         assert f"--initial-cluster-token=objstore-{number}" in files.bootstrap_options()
@@ -66,3 +66,16 @@ def test_joining_etcd_backs_up_the_old_member_data_and_a_retry_keeps_that_backup
         assert not files.data.exists()
         assert not files.has_served
         assert (files.lost / "db").read_text() == "served"
+
+
+def test_data_that_a_rebuild_has_overruled_outlives_later_rebuilds(tmp_path):
+    files = MemberFiles(tmp_path, OWN)
+    for generation, content in ((0, "first"), (1, "damaged"), (1, "second"), (2, "third")):
+        files.begin_joining("a=1", generation)
+        assert files.generation() == generation
+        files.data.mkdir()
+        (files.data / "db").write_text(content)
+        files.record_served(generation)
+        files.set_aside()
+    kept = {path.parent.name: path.read_text() for path in tmp_path.glob("*/db")}
+    assert kept == {"lost-0": "first", "lost-1": "second", "lost": "third"}

@@ -1,0 +1,48 @@
+"""The simulation of the control plane (`tests.kit.control_simulation`), which runs in a process of its own."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.kit.control_simulation.mutants import MUTANTS
+from tests.tiers import scaled
+
+pytestmark = pytest.mark.system
+SEEDS = scaled(20, 1_000)
+
+
+def simulate(*options):
+    command = [sys.executable, "-m", "tests.kit.control_simulation", *map(str, options)]
+    return subprocess.run(
+        command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False
+    )
+
+
+@pytest.mark.timeout(300 + 5 * SEEDS)
+def test_the_properties_hold_and_a_seed_replays_exactly():
+    run = simulate("--count", SEEDS, "--trace")
+    assert run.returncode == 0, run.stdout.rpartition(": passed")[2] + run.stderr
+    assert run.stdout.count(": passed") == SEEDS
+    for reached in (
+        "etcd number 2 is in use",
+        "etcd_rebuild_waits",
+        "empty volumes",
+        "has promised",
+        "node_given_up",
+    ):
+        assert reached in run.stdout
+    replay = simulate("--seed", SEEDS - 2, "--count", 2, "--trace").stdout
+    assert replay.count(": passed") == 2
+    assert run.stdout.endswith(replay)
+
+
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_removed_rule_is_found(name):
+    """The search begins at a seed that is known to find it, and goes on if a change has shifted the schedules."""
+    run = simulate("--mutant", name, "--seed", MUTANTS[name].seed, "--count", 500)
+    assert f"FAILED: {MUTANTS[name].violation}" in run.stdout, run.stdout[-5_000:] + run.stderr
