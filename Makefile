@@ -56,10 +56,10 @@ test-fast: announce-test-fast setup ## Run all tests that need only .venv (COVER
 	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage/*/*.json --out results/coverage.json --fail-under $(COVERAGE_PERCENT_MIN) \
 		> results/coverage.txt; status=$$?; echo "Line coverage (at least $(COVERAGE_PERCENT_MIN)%):" $$(tail -1 results/coverage.txt); exit $$status)
 
-# Otherwise every worker of the first run compiles all test modules, at the same time as the others.
+# Otherwise every worker of the first run compiles all test modules and instruments the product, at the same time as the others.
 test-bytecode: setup
 	@mkdir -p results
-	$(BIN)/python -m pytest --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
+	$(BIN)/python -m pytest $(if $(COVERAGE),$(MEASURED)) --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
 
 # Otherwise the first deployment test builds them, while the others occupy their workers to wait for it.
 test-images: setup
