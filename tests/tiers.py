@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import os
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -95,19 +97,28 @@ def is_long(item):
     return any(marker.kwargs.get("long") or "cluster" in item.nodeid for marker in markers)
 
 
+def has_module_fixture(item):
+    return any(found[-1].scope == "module" for found in item._fixtureinfo.name2fixturedefs.values())
+
+
 def long_tests_first(items, workers):
     """Order the tests so that half of the workers start with the long ones, while the others run cheap ones.
 
     Thus a worker seldom waits for a cluster slot (`tests/kit/machines/cluster_slots.py`). `--dist worksteal` gives each
-    worker one contiguous slice, and idle workers steal from its end.
+    worker one contiguous slice, and idle workers steal from its end. The long tests of a file with a module fixture stay
+    together, because each worker would start its own instance, often a cluster.
     """
     long, rest = [], []
     for item in items:
         (long if is_long(item) else rest).append(item)
     ordered, lanes = [], (workers + 1) // 2
+    groups = defaultdict(list)
+    for item in long:
+        groups[item.path if has_module_fixture(item) else item].append(item)
     for worker in range(workers):
         end = len(ordered) + (len(items) - len(ordered)) // (workers - worker)
-        ordered += long[worker::lanes] if worker < lanes else []
+        if worker < lanes:
+            ordered += chain.from_iterable([*groups.values()][worker::lanes])
         count = max(0, end - len(ordered))
         ordered += rest[:count]
         del rest[:count]
