@@ -25,6 +25,7 @@ from objstore.iceberg.client_settings import client_settings
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port
 from objstore.testing.warehouses import catalog_properties, open_catalog
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.waiting import wait_until
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, require
 
@@ -98,8 +99,12 @@ def test_the_guide_runs_as_printed(tmp_path):
     }
     how = {"cwd": tmp_path, "env": environment, "text": True}
 
+    forked = how | {
+        "env": environment | {"PATH": f"{command_proxy().parent}:{environment['PATH']}"}
+    }
+
     def run(command):
-        done = subprocess.run(command, shell=True, capture_output=True, check=False, **how)
+        done = subprocess.run(command, shell=True, capture_output=True, check=False, **forked)
         assert done.returncode == 0, done.stderr
         return done.stdout
 

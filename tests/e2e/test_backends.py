@@ -30,7 +30,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.compressed_objects import check_compression
-from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
+from tests.kit.clients.importing import bucket_state, import_environment, put_parts
 from tests.kit.clients.minio_metrics import scrape as scrape_minio
 from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
@@ -38,6 +38,7 @@ from tests.kit.clients.rate_limits import check_rate_limits
 from tests.kit.clients.reports import check_reports
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get
 from tests.kit.machines.plaintext import files_with
 from tests.kit.machines.tuning import BUSY_MACHINE
@@ -567,7 +568,7 @@ def check_import(store, folder):
     put_parts(s3, "exported", "parts", [b"part"])
     keys = SimpleNamespace(access_key=ROOT_KEYS[0], secret_key=ROOT_KEYS[1])
     command = [
-        PROGRAM,
+        command_proxy(),
         "import",
         f"{store.url(first)}/exported",
         "--to",

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.machines.coded_cluster import CodedCluster
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.mixed_cluster import CURRENT, http_get, node_environment
 from tests.kit.machines.warm_server import QUICK
 from tests.kit.s3_twin.arena import quick_directory
@@ -28,8 +29,9 @@ ADD_USER, SCRIPT = re.findall(r"```sh\n(.*?)```", _SECTION.split("\n## ")[0], re
 class Monitored(CodedCluster):
     """A store, and a home directory that has only the keys of the user `monitor`."""
 
-    def shell(self, text, environment):
-        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    def shell(self, text, environment, *, is_forked=False):
+        program = command_proxy() if is_forked else Path(sys.executable)
+        path = f"{program.parent}{os.pathsep}{os.environ['PATH']}"
         return subprocess.run(
             ["/bin/sh", "-c", text.replace("http://127.0.0.1:9000", self.url(0))],
             env=environment | {"PATH": path, "HOME": str(self.folder)},
@@ -47,13 +49,18 @@ class Monitored(CodedCluster):
             f"[monitor]\naws_access_key_id = {keys['access_key']}\naws_secret_access_key = {keys['secret_key']}\n"
         )
 
-    def check(self):
-        done = self.shell(SCRIPT, {})
+    def check(self, *, is_forked=False):
+        done = self.shell(SCRIPT, {}, is_forked=is_forked)
         return done.returncode, done.stdout + done.stderr
 
     def alarm(self, text):
         """Wait until the check prints this text. It must then fail, without a traceback."""
-        code, output = wait_until(self.check, self.log_tails, accept=lambda done: text in done[1])
+        code, output = wait_until(
+            lambda: self.check(is_forked=True),
+            self.log_tails,
+            accept=lambda done: text in done[1],
+            every_s=1,
+        )
         assert (code, "Traceback" in output) == (1, False)
 
     def metric(self):

@@ -25,8 +25,9 @@ from objstore.importer.run import run_import
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint, content_md5
 from objstore.testing import S3Server
-from tests.kit.clients.importing import PROGRAM, import_environment
+from tests.kit.clients.importing import import_environment
 from tests.kit.clients.minio_policies import BUCKETS, OBJECTS, USERS, random_policy, random_probe
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.minio_server import MinioServer
 from tests.needs import program, require
 
@@ -200,7 +201,7 @@ def test_minio_settings_are_translated_or_named(servers, tmp_path):
 
     def run(source):
         command = [
-            PROGRAM,
+            command_proxy(),
             "import",
             f"{old.endpoint_url}/{source}",
             "--to",

@@ -23,8 +23,9 @@ from objstore.importer.options import MinioDrives, Secrets
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.testing import S3Server
-from tests.kit.clients.importing import PROGRAM, drive_import_environment
+from tests.kit.clients.importing import drive_import_environment
 from tests.kit.clients.minio_admin import allow, deny, policy
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.minio_server import MinioServer
 from tests.needs import EARLIER_MINIOS, program, require
 from tests.tiers import extended
@@ -137,7 +138,7 @@ def test_the_drive_gives_what_minio_served(release, tmp_path):
     assert (bucket_documents(files, "box"), server_warnings(files)) == ({}, [])
 
     with S3Server(syncs=False) as server:
-        command = [PROGRAM, "import", *minio.drives, "--to", server.endpoint_url]
+        command = [command_proxy(), "import", *minio.drives, "--to", server.endpoint_url]
         environment = drive_import_environment(minio, server, tmp_path / "state")
         subprocess.run(command, env=environment, check=True)
         assert asyncio.run(access(server)) == ACCESS

@@ -27,6 +27,7 @@ from tests.kit.clients.minio_workload import (
     differences,
     served_state,
 )
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.minio_damage import DamagedSet, default_parity, erasure_sets, fingerprint
 from tests.kit.machines.minio_server import MinioServer
@@ -48,9 +49,9 @@ class Destination:
         self.environment = os.environ | drive_import_environment(minio, server, directory)
         self._report = directory / "report"
 
-    def start(self, drives, *options):
+    def start(self, drives, *options, executable=PROGRAM):
         self._report.unlink(missing_ok=True)
-        command = [PROGRAM, "import", *drives, "--to", self.server.endpoint_url, *options]
+        command = [executable, "import", *drives, "--to", self.server.endpoint_url, *options]
         return subprocess.Popen(
             [*command, "--report", self._report],
             env=self.environment,
@@ -60,7 +61,7 @@ class Destination:
         )
 
     def run(self, drives, *options, code=0):
-        with self.start(drives, *options) as process:
+        with self.start(drives, *options, executable=command_proxy()) as process:
             output = process.communicate()[0]
         assert process.returncode == code, output
         assert "Traceback" not in output, output

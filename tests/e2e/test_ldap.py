@@ -20,6 +20,7 @@ from objstore.testing.ports import free_port
 from tests.console.conftest import running_browser, watched
 from tests.kit.clients.importing import PROGRAM, import_environment
 from tests.kit.clients.minio_admin import allow, deny, policy
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
@@ -177,7 +178,7 @@ def command(server, *words):
         "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
     }
     done = subprocess.run(
-        [PROGRAM, *words, "--url", server.endpoint_url],
+        [command_proxy(), *words, "--url", server.endpoint_url],
         env=keys,
         capture_output=True,
         text=True,
@@ -319,7 +320,7 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
         mc(minio, tmp_path, ["admin", "cluster", "iam", "export", "ALIAS", "--output", "iam.zip"])
         with S3Server(environment=variables(slapd.settings()), syncs=False) as imported:
             words = [
-                PROGRAM,
+                command_proxy(),
                 "import",
                 minio.endpoint_url,
                 "--to",

@@ -15,6 +15,7 @@ import pytest
 
 from objstore.config.volumes import STORE_NAME
 from tests.kit.clients.importing import PROGRAM, bucket_state
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.waiting import wait_until
@@ -85,7 +86,9 @@ def swapped(minio, until="Online"):
 
 def run(minio, *words):
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    return subprocess.run([PROGRAM, *words], env=environment(minio), check=False, **output).stdout
+    return subprocess.run(
+        [command_proxy(), *words], env=environment(minio), check=False, **output
+    ).stdout
 
 
 def has_exited(pid):

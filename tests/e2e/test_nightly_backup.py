@@ -7,8 +7,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -19,6 +17,7 @@ from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE, folders
 from tests.e2e.test_clients_docs import LABELLED, ROOT
 from tests.kit.machines.files import fingerprint
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
@@ -41,7 +40,7 @@ def night(tmp_path):
 
     def run(store, **variables):
         before = {path: fingerprint(path) for path in folders(to)}
-        variables["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
+        variables["PATH"] = f"{command_proxy().parent}:{os.defpath}"
         words = [script, to, scratch, *store]
         done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
         assert (list(scratch.iterdir()), done.stdout) == ([], "")

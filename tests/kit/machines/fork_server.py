@@ -2,6 +2,7 @@
 
     process = fork_program(["serve", directory], environment, log)
     done = run_program(["check", directory], environment)
+    subprocess.run([command_proxy(), "check", directory])
 
 This is the fork server of `objstore.testing` with another program in the forks. A fork has its own process, session, command
 line, environment and log, and runs the product from its entry point on. It cannot test interpreter startup, such as signals
@@ -12,11 +13,14 @@ from __future__ import annotations
 
 import atexit
 import ctypes
+import fcntl
 import gc
 import importlib
 import json
 import os
 import pkgutil
+import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -30,13 +34,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import objstore
+from objstore.testing import forks
 from objstore.testing.forks import ForkedProcess, fork_from
 from objstore.testing.process.fork_server import ForkServer
 from objstore.testing.program import inherited_environment
 from tests.kit.machines.tuning import TUNED, tune
 from tests.kit.waiting import TIMEOUT_S
 
-__all__ = ["fork_program", "import_product", "run_program"]
+__all__ = ["command_proxy", "fork_program", "import_product", "run_program"]
 
 _ROOT: Final = Path(__file__).resolve().parents[3]
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # prctl(2)
@@ -59,15 +64,14 @@ def fork_program(
     `clock_offset_s` (added to the wall clock). As in a new interpreter, a `sitecustomize.py` in the first directory of PYTHONPATH
     runs before the program.
     """
-    launch = [sys.executable, "-P", "-m", __name__, str(preload)]
-    own = {"PYTHONPATH": str(_ROOT)} | ({"LD_PRELOAD": str(preload)} if preload else {})
+    launch, launch_environment = _launch(preload)
     with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
         return fork_from(
             launch,
             [json.dumps(options), *map(str, words)],
             environment,
             (nothing.fileno(), output.fileno()),
-            launch_environment=inherited_environment() | own,
+            launch_environment=launch_environment,
         )
 
 
@@ -89,6 +93,36 @@ def run_program(
         )
 
 
+def command_proxy() -> Path:
+    """Return an executable named `objstore-node` that runs its command in a fork. It is alone in its directory, for use in PATH.
+
+    Use it for commands that run to their end. It cannot receive signals for them, or pass on a user, limits or namespaces.
+    """
+    launch, environment = _launch(None)
+    name = forks._name(launch)
+    connection = forks._connected(name, launch, environment)
+    if forks._kept.setdefault(name, connection) is not connection:
+        connection.close()  # An earlier one keeps the fork server alive.
+    return _install_proxy(name.removeprefix("\0"))
+
+
+@cache
+def _install_proxy(socket_name: str) -> Path:
+    (_ROOT / "build").mkdir(exist_ok=True)  # TMPDIR may forbid programs, or belong to one test.
+    program = Path(tempfile.mkdtemp(prefix="proxy-", dir=_ROOT / "build"), "objstore-node")
+    atexit.register(shutil.rmtree, program.parent, ignore_errors=True)
+    words = [sys.executable, "-IS", str(Path(__file__).with_name("command_proxy.py")), socket_name]
+    program.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+    program.chmod(0o755)
+    return program
+
+
+def _launch(preload: Path | None) -> tuple[list[str], dict[str, str]]:
+    """Return the command line and the environment of a fork server."""
+    own = {"PYTHONPATH": str(_ROOT)} | ({"LD_PRELOAD": str(preload)} if preload else {})
+    return [sys.executable, "-P", "-m", __name__, str(preload)], inherited_environment() | own
+
+
 @cache
 def import_product() -> None:
     """Import every module of the product."""
@@ -105,7 +139,11 @@ def _prepare_fork(
     user: int | None = None,
     stderr: str = "",
     clock_offset_s: int = 0,
+    proxy_umask: int | None = None,
 ) -> None:
+    if proxy_umask is not None:
+        os.umask(proxy_umask)
+        _attach_to_proxy()
     libraries = ctypes.CDLL(None)
     prctl = libraries.prctl
     if hasattr(libraries, "read_environment"):
@@ -131,6 +169,17 @@ def _prepare_fork(
         tune({**tuned, "objstore.server.workers.supervisor.PROGRAM": tune.__module__})
         os.environ[TUNED] = json.dumps(tuned)
         os.environ["PYTHONPATH"] = os.pathsep.join([*paths, str(_ROOT)])
+
+
+def _attach_to_proxy() -> None:
+    """Take the standard streams from the proxy's socket, and let the kernel kill this process when that socket closes."""
+    link = socket.socket(fileno=os.dup(0))
+    for number, stream in enumerate(socket.recv_fds(link, 1, 3)[1]):
+        os.dup2(stream, number)
+        os.close(stream)
+    fcntl.fcntl(link, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(link, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(link.detach(), fcntl.F_SETFL, os.O_ASYNC)
 
 
 def _skip_teardown() -> None:

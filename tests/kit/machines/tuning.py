@@ -5,6 +5,7 @@ Run as a module, this is the entry point of worker processes: they get the overr
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import pkgutil
@@ -56,6 +57,9 @@ def tune(constants: Mapping[str, Any], assign: Callable[[Any, str, Any], None] =
 
 
 if __name__ == "__main__":
+    # `main` does the same to shorten its imports, but the overrides need those imports first.
+    gc.disable()
+    sys.modules["rich"] = None  # type: ignore[assignment]  # makes its import fail
     import objstore.metadata.workers.serving_board  # noqa: F401 - its memory layout must be that of the main process
     from objstore.server.workers.entry import main
 
