@@ -21,18 +21,16 @@ import structlog
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
-from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.testing import S3Server
-from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.etcd_versions import etcd_programs
 from tests.kit.machines.fork_server import import_product
+from tests.kit.machines.layouts import QUICK, SPREAD, TINY
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.tuning import BUSY_MACHINE, tune, with_timeouts
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
 
@@ -225,7 +223,7 @@ def small_layout():
     """Give the stores in this process few partitions and folders. Creating and scanning empty ones takes most of a short test."""
     import_product()  # A module that was imported later would keep the overrides.
     with pytest.MonkeyPatch.context() as patch:
-        tune(few_partitions(CLUSTER_SPREAD) | FEW_FOLDERS, patch.setattr)
+        tune(SPREAD, patch.setattr)
         yield
 
 
@@ -234,6 +232,13 @@ def tiny_layout(monkeypatch):
     """Like `small_layout` for one test, with the 8 partitions of `TinyServer`."""
     import_product()
     tune(TINY, monkeypatch.setattr)
+
+
+@pytest.fixture
+def quick_layout(monkeypatch):
+    """Let this process read the files of servers that run with `QUICK`."""
+    import_product()  # A module that was imported during the test would keep the overrides.
+    tune(QUICK, monkeypatch.setattr)
 
 
 # --- servers for the whole session ---

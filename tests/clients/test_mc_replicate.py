@@ -11,9 +11,9 @@ from objstore.testing import S3Server
 from tests import needs
 from tests.clients.test_minio_tools import Mc
 from tests.kit.clients.bucket_replication import admin, history, new_bucket, replicate, set_target
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system

@@ -14,8 +14,8 @@ from minio.error import MinioAdminException, S3Error
 
 from objstore.testing import S3Server
 from tests import needs
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import wait_until
 
 SECRET = "eight888"

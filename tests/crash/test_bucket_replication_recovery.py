@@ -15,7 +15,6 @@ from botocore.exceptions import BotoCoreError, ClientError
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.testing import S3Server
-from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.bucket_replication import (
     admin,
     history,
@@ -24,6 +23,7 @@ from tests.kit.clients.bucket_replication import (
     set_target,
     status,
 )
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.waiting import wait_until
 from tests.needs import require

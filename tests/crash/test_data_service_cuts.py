@@ -21,10 +21,11 @@ import pytest
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.compatibility.released import SAMPLES
 from tests.crash.test_power_cuts import RECORDED, SEED, SEEN, put_image
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.old_stores import unpack_store
 from tests.kit.machines.power_cut import Disk, read_events
 from tests.kit.machines.store_look import Question, StoreLook, digest_of, probe_query
-from tests.kit.machines.warm_server import SMALL, WarmServer
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.samples.write_full_stores import unpack

@@ -12,10 +12,10 @@ from random import Random
 
 import pytest
 
-from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.clients.light_writer import LightWriter
 from tests.kit.clients.notifications import subscribe
 from tests.kit.machines.brokers import Nats
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 from tests.kit.waiting import wait_until
 from tests.needs import require

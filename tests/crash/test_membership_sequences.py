@@ -13,11 +13,11 @@ import shutil
 import pytest
 
 from tests.kit.machines.etcd_cluster import EtcdCluster
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.membership_plans import CAUSES, ENDINGS, KINDS, plan_of
 from tests.kit.machines.membership_sequence import MembershipSequence
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.tiers import extended
 
 SEEDS = (436, 867, 13355)

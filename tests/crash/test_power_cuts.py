@@ -22,9 +22,10 @@ from objstore.storage.layout import read_identity
 from objstore.storage.store_mark import read_mark, write_mark
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.files import read_if_present
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.power_cut import Disk, lasting_points, read_events
 from tests.kit.machines.store_look import Question, StoreLook, digest_of, probe_query
-from tests.kit.machines.warm_server import SMALL, WarmServer
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.tiers import extended, scaled

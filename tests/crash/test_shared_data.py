@@ -25,8 +25,9 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import SMALL, WarmServer
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 

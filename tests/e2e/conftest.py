@@ -9,9 +9,6 @@ import pytest
 
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawAnswer, RawCall, RawClient
-from tests.kit.machines.fork_server import import_product
-from tests.kit.machines.tuning import tune
-from tests.kit.machines.warm_server import QUICK
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,10 +73,3 @@ def everywhere(server):
     """A place on each transport that the test is marked with."""
     with (found := place_on(server)).client:
         yield found
-
-
-@pytest.fixture
-def quick_layout(monkeypatch):
-    """Let this process read the files of servers that run with `QUICK`."""
-    import_product()  # A module that was imported during the test would keep the overrides.
-    tune(QUICK, monkeypatch.setattr)

@@ -39,10 +39,10 @@ from tests.kit.clients.reports import check_reports
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.fork_server import command_proxy
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get
 from tests.kit.machines.plaintext import files_with
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import extended

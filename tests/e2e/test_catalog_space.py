@@ -11,9 +11,9 @@ import pytest
 
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.model.limits import MIB
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import extended

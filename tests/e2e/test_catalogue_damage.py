@@ -15,7 +15,8 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.corruptions import catalog_rows
-from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, QUICK, WarmServer
+from tests.kit.machines.layouts import QUICK
+from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, WarmServer
 from tests.kit.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("quick_layout")]

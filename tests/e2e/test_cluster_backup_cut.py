@@ -14,7 +14,8 @@ from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.nodes.export import CUT, HOLD
 from objstore.model.errors import Unavailable
-from tests.kit.catalogues.tiny_stores import TINY, TinyServer
+from tests.kit.catalogues.tiny_stores import TinyServer
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until

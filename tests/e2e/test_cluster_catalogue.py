@@ -52,8 +52,9 @@ from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.files import wipe
+from tests.kit.machines.layouts import PARTITIONS, SMALL
 from tests.kit.machines.tuning import with_timeouts
-from tests.kit.machines.warm_server import PARTITIONS, SMALL, WarmServer
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
 from tests.kit.waiting import wait_until

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from objstore.cli.main import cli
 from tests.kit.clients.minio_metrics import scrape
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require

@@ -32,9 +32,9 @@ from tests.kit.machines.cluster_steps import MULTI_DRIVE_STEPS, STEPS, Workload,
 from tests.kit.machines.coded_cluster import CODES, queued_repairs, scheme_of
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import extract_release, http_get
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.tiers import extended, scaled

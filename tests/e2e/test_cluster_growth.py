@@ -14,7 +14,8 @@ from objstore.cli.cluster.status import ask_for_status
 from objstore.cluster.peers.secret import new_secret
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.layouts import QUICK
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 

@@ -36,7 +36,8 @@ from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cluster_slots import cluster_slot
 from tests.kit.machines.cut_link import Cut, open_link
 from tests.kit.machines.etcd_process import EtcdProcess
-from tests.kit.machines.warm_server import SMALL, WarmServer
+from tests.kit.machines.layouts import SMALL
+from tests.kit.machines.warm_server import WarmServer
 
 pytestmark = pytest.mark.system
 

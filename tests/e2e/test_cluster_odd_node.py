@@ -14,8 +14,8 @@ import pytest
 from objstore.cli.cluster.status import ask_for_status
 from objstore.clock import SystemClock
 from tests.kit.clients.processes import scatter
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require

@@ -8,8 +8,8 @@ from minio.credentials import WebIdentityProvider
 
 from tests.e2e.test_ldap import allows
 from tests.kit.clients.issuer import running_issuer
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 

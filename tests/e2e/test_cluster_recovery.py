@@ -9,7 +9,8 @@ import subprocess
 
 import pytest
 
-from tests.kit.catalogues.tiny_stores import PARTITIONS, TINY
+from tests.kit.catalogues.tiny_stores import PARTITIONS
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until

@@ -14,9 +14,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
 from tests.kit.machines.ports import reserved_ports
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require

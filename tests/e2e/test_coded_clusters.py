@@ -15,7 +15,7 @@ from botocore.config import Config
 
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CODES, CodedCluster, scheme_of
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.tiers import extended, scaled

@@ -24,8 +24,9 @@ from botocore.exceptions import ClientError
 from objstore.integrity.store_check import check_store
 from objstore.storage.layout import read_identity
 from tests.kit.catalogues.replica_directories import roles_of
+from tests.kit.machines.layouts import QUICK
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, QUICK, WarmServer
+from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, WarmServer
 from tests.kit.waiting import TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.system

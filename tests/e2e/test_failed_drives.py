@@ -11,8 +11,8 @@ import pytest
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CodedCluster, queued_repairs
 from tests.kit.machines.files import wipe
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, http_get
-from tests.kit.machines.warm_server import QUICK
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
@@ -27,7 +27,7 @@ class Store(CodedCluster):
     """A cluster or a standalone server with a small catalog, which marks a drive out after `delay`."""
 
     def __init__(self, folder, *, nodes, drives, tuned=None):
-        super().__init__(folder, nodes=nodes, drives=drives, tuned=QUICK | (tuned or {}))
+        super().__init__(folder, nodes=nodes, drives=drives, tuned=SMALL | (tuned or {}))
         self.delay = "1s"
 
     def start(self, node, code=CURRENT, options=()):

@@ -7,7 +7,8 @@ import re
 import pytest
 
 from objstore.testing.raw_client import RawCall, RawClient
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.layouts import QUICK
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
 from tests.tiers import extended
 

@@ -15,8 +15,8 @@ import pytest
 
 from tests.kit.machines.coded_cluster import CodedCluster
 from tests.kit.machines.fork_server import command_proxy
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, http_get, node_environment
-from tests.kit.machines.warm_server import QUICK
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
@@ -78,7 +78,7 @@ class Monitored(CodedCluster):
 
 @pytest.mark.system(long=True)
 def test_the_check_passes_only_for_a_healthy_server():
-    with quick_directory() as folder, Monitored(folder, nodes=1, tuned=QUICK) as store:
+    with quick_directory() as folder, Monitored(folder, nodes=1, tuned=SMALL) as store:
         store.revive(0)
         store.add_user()
         assert store.check() == (0, "")
@@ -102,7 +102,7 @@ def test_the_check_passes_only_for_a_healthy_server():
 
 
 def test_a_user_without_the_cluster_secret_gets_the_report_of_all_nodes():
-    with quick_directory() as folder, Monitored(folder, nodes=3, drives=1, tuned=QUICK) as store:
+    with quick_directory() as folder, Monitored(folder, nodes=3, drives=1, tuned=SMALL) as store:
         store.bootstrap(3)
         store.add_user()
         wait_until(store.check, store.log_tails, accept=lambda done: done == (0, ""))

@@ -22,11 +22,11 @@ from tests.kit.clients.importing import PROGRAM, import_environment
 from tests.kit.clients.minio_admin import allow, deny, policy
 from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.hosts import Hosts
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 from tests.kit.machines.samba import PASSWORD, DomainController
 from tests.kit.machines.slapd import Slapd, group_dn, password_of, user_dn
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import program, require

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from objstore.testing.raw_client import RawCall, RawClient
-from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.machines.etcd_process import ONE_THREAD
 from tests.kit.machines.fork_server import fork_program
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until
 

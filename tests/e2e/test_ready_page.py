@@ -6,8 +6,9 @@ import json
 
 import pytest
 
+from tests.kit.machines.layouts import QUICK
 from tests.kit.machines.places import folders
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tests.kit.catalogues.tiny_stores import TINY
 from tests.kit.machines.files import wipe
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
 from tests.tiers import extended

@@ -15,7 +15,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.kit.clients.processes import scatter, workers_of
 from tests.kit.machines.files import wipe
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.layouts import SMALL
+from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
@@ -117,7 +118,7 @@ def go_on(threads, steps=8):
 def test_a_write_is_read_in_every_process_wherever_its_leader_moves(tmp_path):
     """Wipe one directory after the other: leaders move, files vanish and come back, and no process ever answers from the past."""
     directories = places(tmp_path, 3)
-    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=QUICK) as server:
+    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=SMALL) as server:
         with registers_on(server) as threads:
             go_on(threads)
             for directory in directories:
@@ -138,7 +139,7 @@ def test_a_write_is_read_in_every_process_wherever_its_leader_moves(tmp_path):
 def test_a_worker_starts_while_the_first_directory_is_gone(tmp_path):
     """No directory is special: neither what a worker is told nor what it opens may hang on the first one."""
     directories = places(tmp_path, 3)
-    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=QUICK) as server:
+    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=SMALL) as server:
         client = client_of(server, attempts=8)
         body = os.urandom(300_000)
         client.put_object(Bucket=BUCKET, Key="k", Body=body)
@@ -163,7 +164,7 @@ def test_a_worker_starts_while_the_first_directory_is_gone(tmp_path):
 def test_buckets_are_the_same_in_every_process_after_a_drive_is_lost(tmp_path):
     """The control store has lost a copy: workers must go on reading what counts, not what a file has."""
     directories = places(tmp_path, 3)
-    with WarmServer(directories, arguments=WORKERS, tuned=QUICK) as server:
+    with WarmServer(directories, arguments=WORKERS, tuned=SMALL) as server:
         client = client_of(server)
         for number in range(30):
             if number == 10:
@@ -183,7 +184,7 @@ def test_buckets_are_the_same_in_every_process_after_a_drive_is_lost(tmp_path):
 def test_nothing_acknowledged_is_lost_when_the_owner_is_killed(tmp_path):
     """Workers end with it; the next start finds what any process acknowledged."""
     with WarmServer(
-        places(tmp_path, 3), buckets=[BUCKET], arguments=WORKERS, tuned=QUICK
+        places(tmp_path, 3), buckets=[BUCKET], arguments=WORKERS, tuned=SMALL
     ) as server:
         for _ in range(2):
             threads = [Register(server, f"killed-{number}/") for number in range(3)]

@@ -13,8 +13,9 @@ from objstore.integrity.store_reader import read_layout
 from objstore.metadata.replicas.comparison import read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
 from objstore.model.startup import StartupError
-from tests.kit.catalogues.tiny_stores import TINY, TinyServer
+from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.machines.fork_server import run_program
+from tests.kit.machines.layouts import TINY
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 import pytest
 
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import require
 

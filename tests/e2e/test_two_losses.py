@@ -10,8 +10,8 @@ from itertools import combinations
 import pytest
 from botocore.config import Config
 
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 

@@ -11,12 +11,12 @@ from typing import Any
 
 from objstore.metadata.partitioning import partitions_of
 from tests.kit.catalogues.commands import bucket_record
+from tests.kit.machines.layouts import PARTITIONS, TINY
 from tests.kit.machines.tuning import BUSY_MACHINE
-from tests.kit.machines.warm_server import FEW_FOLDERS, PARTITIONS, WarmServer, few_partitions
+from tests.kit.machines.warm_server import WarmServer
 
-__all__ = ["BUCKET", "PARTITIONS", "TINY", "TinyServer"]
+__all__ = ["BUCKET", "PARTITIONS", "TinyServer"]
 
-TINY = few_partitions(PARTITIONS) | FEW_FOLDERS
 BUCKET = next(
     one for one in map(bucket_record, count(1)) if partitions_of(one.bucket_id, 1)[0] < PARTITIONS
 )

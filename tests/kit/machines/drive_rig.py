@@ -16,11 +16,11 @@ from time import monotonic
 from typing import Any, Final
 
 from objstore.observability.fatal import EXIT_CATALOG_FAILED
+from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.ledger import Ledger, Request
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.machines.tuning import BUSY_MACHINE, with_timeouts
-from tests.kit.machines.warm_server import FEW_FOLDERS, few_partitions
 from tests.kit.waiting import wait_until
 
 __all__ = ["FAILOVER_S", "SERVING", "DriveRig", "drive_rig", "limit", "summary"]

@@ -22,10 +22,10 @@ from objstore.integrity.store_check import check_store
 from objstore.testing.raw_client import RawAnswer, RawCall, RawClient
 from objstore.testing.server import ServerFailed
 from tests.kit.clients.wire import Wire, rendered
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.log_pipe import LogPipe, PipedServer
 from tests.kit.machines.places import Filesystems, Folders
 from tests.kit.machines.tuning import with_timeouts
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.waiting import TIMEOUT_S
 
 __all__ = ["History", "Step", "Wrong", "make_steps"]

@@ -5,8 +5,8 @@
         server.kill()                                             # a real SIGKILL of a real process
         server.start()
 
-`tuned`, `user` and `preload` are those of `tests.kit.machines.fork_server.fork_program`. `QUICK` is a preset of `tuned` for tests
-that check behavior rather than scale:
+`tuned`, `user` and `preload` are those of `tests.kit.machines.fork_server.fork_program`. `tests.kit.machines.layouts` has
+presets for `tuned`:
 
     WarmServer([directory], tuned=QUICK | with_timeouts(suspect_s=1.0))
 """
@@ -26,51 +26,9 @@ from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.tuning import with_timeouts
 from tests.kit.waiting import wait_until
 
-__all__ = [
-    "FEW_FOLDERS",
-    "NO_RETRY_TIMEOUT",
-    "QUICK",
-    "SMALL",
-    "WarmServer",
-    "few_partitions",
-]
+__all__ = ["NO_RETRY_TIMEOUT", "WarmServer"]
 
 MESSAGE_BYTES = 65_536
-
-
-def few_partitions(count: int) -> dict[str, Any]:
-    """Return the overrides for a catalog of `count` partitions, and a small data ring."""
-    return {
-        "objstore.metadata.partitioning.PARTITIONS_COUNT": count,
-        "objstore.server.gateway.services.CLUSTER_SPREAD": count,
-        "objstore.drives.local_catalog.METADATA_PARTITIONS": count,
-        "objstore.cluster.ring_builder.METADATA_PARTITIONS": count,
-        "objstore.membership.voter_survey.METADATA_PARTITIONS": count,
-        "objstore.integrity.backup.cluster.ALL_PARTITIONS": [*range(count)],
-        "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
-        "objstore.replication.data_rings.DATA_PARTITIONS": 64,
-        "objstore.replication.layouts.DATA_PARTITIONS": 64,
-        "objstore.integrity.backup.cluster_control.DATA_PARTITIONS": 64,
-    }
-
-
-PARTITIONS = 8
-QUICK = few_partitions(PARTITIONS) | {
-    **with_timeouts(drive_poll_s=0.1),
-    "objstore.jobs.rebuild._IDLE_S": 0.2,
-}
-"""A small catalogue, and drives that are looked at often. A store that was made so must be opened so."""
-
-
-FOLDERS = 4
-FEW_FOLDERS = {
-    "objstore.storage.format.DIRECTORIES_COUNT": FOLDERS,
-    "objstore.storage.layout._FAN_OUT": [f"{number:02x}" for number in range(FOLDERS)],
-}
-SMALL = QUICK | FEW_FOLDERS
-"""The same with few folders, for tests that make many stores. Whoever looks into the files has to know it, too."""
-
-
 NO_RETRY_TIMEOUT = with_timeouts(commit_s=86_400.0, retry_s=86_400.0)
 """With this, a request that waits for a quorum instead of failing immediately never gets a response."""
 

@@ -29,8 +29,8 @@ from objstore.model.startup import StartupError
 from objstore.sqlite.file import open_reader
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.posix_drive import is_served
-from tests.conftest import CLUSTER_SPREAD, FEW_FOLDERS, few_partitions
 from tests.http.conftest import open_web
+from tests.kit.machines.layouts import SPREAD
 from tests.kit.waiting import wait_until
 from tests.needs import MOUNTING, require
 from tests.unit.cli.admin.test_stopped_store import (
@@ -45,10 +45,9 @@ from tests.unit.cli.admin.test_stopped_store import (
 pytestmark = pytest.mark.usefixtures("small_layout", "offline")
 
 OWNER = 54321
-SMALL_LAYOUT = few_partitions(CLUSTER_SPREAD) | FEW_FOLDERS
 NODE = (
     *(sys.executable, "-c"),
-    f"from tests.kit.machines.tuning import tune; tune({SMALL_LAYOUT}); from objstore.cli.main import main; main()",
+    f"from tests.kit.machines.tuning import tune; tune({SPREAD}); from objstore.cli.main import main; main()",
 )
 OTHER_READING = ["check {dirs}", "backup --to {to} {dirs}", "healthcheck --timeout 1s"]
 """The reading commands that are no admin commands."""
