@@ -38,14 +38,14 @@ from objstore.testing import forks
 from objstore.testing.forks import ForkedProcess, fork_from
 from objstore.testing.process.fork_server import ForkServer
 from objstore.testing.program import inherited_environment
-from tests.kit.machines.tuning import TUNED, tune
+from tests.kit.machines.tuning import TUNED, index_modules, tune
 from tests.kit.waiting import TIMEOUT_S
 
 __all__ = ["command_proxy", "fork_program", "import_product", "run_program"]
 
 _ROOT: Final = Path(__file__).resolve().parents[3]
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # prctl(2)
-_LIBRARIES: Final = ("encodings.idna", "uvicorn.lifespan.off")
+_LIBRARIES: Final = ("encodings.ascii", "encodings.idna", "uvicorn.lifespan.off")
 _exit_codes: list[int] = []
 
 
@@ -196,6 +196,7 @@ def _main() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     import_product()
     importlib.import_module("objstore.testing.process.command").import_rest()
+    index_modules()
     gc.freeze()  # Otherwise each fork would scan, and thereby copy, all objects of the imports.
     gc.enable()
     os.chdir("/")  # A drive that a test has mounted must not stay busy.

@@ -11,11 +11,12 @@ import os
 import pkgutil
 import sys
 from collections.abc import Callable, Mapping
+from types import ModuleType
 from typing import Any, Final
 
 from objstore import timeouts
 
-__all__ = ["BUSY_MACHINE", "TUNED", "tune", "with_timeouts"]
+__all__ = ["BUSY_MACHINE", "TUNED", "index_modules", "tune", "with_timeouts"]
 
 TUNED: Final = "TUNED_CONSTANTS"
 """The environment variable that passes the overrides to worker processes."""
@@ -23,6 +24,7 @@ _TIMEOUT: Final = "timeout:"
 _FACTOR_MAX: Final = 20
 _REQUEST_DEADLINES: Final = ("commit_s", "retry_s")
 """They only end a request, so a longer one hides no failure from the product."""
+_modules_by_global: Final[dict[str, list[ModuleType]]] = {}
 
 
 def with_timeouts(**seconds: float) -> dict[str, float]:
@@ -45,15 +47,26 @@ def tune(constants: Mapping[str, Any], assign: Callable[[Any, str, Any], None] =
         assign(timeouts, "current", timeouts.current._replace(**fields))
     constants = {path: value for path, value in constants.items() if not path.startswith(_TIMEOUT)}
     scopes = {path: pkgutil.resolve_name(path.rpartition(".")[0]) for path in constants}
-    modules = [module for name, module in sys.modules.items() if name.startswith("objstore.")]
+    everything = [] if _modules_by_global else _product_modules()
     for path, value in constants.items():
         scope, name = scopes[path], path.rpartition(".")[2]
-        old = getattr(scope, name)
+        old, modules = getattr(scope, name), _modules_by_global.get(name, everything)
         if scope in modules and name in scope.__annotations__:
             for module in modules:
                 if vars(module).get(name) is old and name not in module.__annotations__:
                     assign(module, name, value)
         assign(scope, name, value)
+
+
+def index_modules() -> None:
+    """Spare `tune` its search of all modules, which makes a fork copy their memory. The whole product must be imported."""
+    for module in _product_modules():
+        for name in vars(module):
+            _modules_by_global.setdefault(name, []).append(module)
+
+
+def _product_modules() -> list[ModuleType]:
+    return [module for name, module in sys.modules.items() if name.startswith("objstore.")]
 
 
 if __name__ == "__main__":
