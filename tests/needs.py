@@ -24,7 +24,7 @@ from pathlib import Path
 
 CORE, FAST, SYSTEM = "test", "test-fast", "test-system"
 """The tiers, named by their make targets. tests/tiers.py assigns tests to them."""
-MINUTES = {CORE: 3, FAST: 11, SYSTEM: 28}
+MINUTES = {CORE: 3, FAST: 13, SYSTEM: 32}
 """The duration of each tier on two idle cores."""
 INSTALLED_MB = {CORE: 400, FAST: 400, SYSTEM: 1120}
 """The size of the environments and tools that each tier needs in the checkout."""
