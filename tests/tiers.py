@@ -114,7 +114,7 @@ def long_tests_first(items, workers):
     ordered, lanes = [], (workers + 1) // 2
     groups = defaultdict(list)
     for item in long:
-        groups[item.path if has_module_fixture(item) else item].append(item)
+        groups[item.path if has_module_fixture(item) else item.nodeid].append(item)
     for worker in range(workers):
         end = len(ordered) + (len(items) - len(ordered)) // (workers - worker)
         if worker < lanes:

@@ -66,11 +66,19 @@ def test_a_fast_test_may_not_require_what_only_the_system_tier_fetches() -> None
 def test_half_of_the_workers_start_with_long_tests_and_none_is_lost(
     names, workers, expected
 ) -> None:
-    """Capital letters are long tests."""
-
-    def item(name):
-        marker = pytest.mark.system(long=name.isupper())
-        return SimpleNamespace(name=name, nodeid=name, iter_markers=lambda _: [marker])
-
     ordered = long_tests_first([item(name) for name in names], workers)
     assert "".join(test.name for test in ordered) == expected
+
+
+def test_long_tests_with_a_module_fixture_go_to_one_worker() -> None:
+    items = [item(name, "module" if name in "XY" else "function") for name in "abcdefXYZ"]
+    assert "".join(test.name for test in long_tests_first(items, 3)) == "XYaZbcdef"
+
+
+def item(name, scope="function"):
+    """Capital letters are long tests. All are in one file, and have one fixture."""
+    marker = pytest.mark.system(long=name.isupper())
+    fixtures = SimpleNamespace(name2fixturedefs={"store": [SimpleNamespace(scope=scope)]})
+    return SimpleNamespace(
+        name=name, nodeid=name, path="file", iter_markers=lambda _: [marker], _fixtureinfo=fixtures
+    )
