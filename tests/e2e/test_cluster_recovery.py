@@ -13,7 +13,8 @@ import pytest
 
 from objstore.cluster.control.keys import declaration_of
 from objstore.cluster.control.reader import ControlReader
-from tests.kit.catalogues.tiny_stores import PARTITIONS, TINY
+from tests.kit.catalogues.tiny_stores import PARTITIONS
+from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until

@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.kit.machines.coded_cluster import CodedCluster
+from tests.kit.machines.fork_server import command_proxy
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, http_get, node_environment
-from tests.kit.machines.warm_server import QUICK
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
@@ -28,8 +29,9 @@ ADD_USER, SCRIPT = re.findall(r"```sh\n(.*?)```", _SECTION.split("\n## ")[0], re
 class Monitored(CodedCluster):
     """A store, and a home directory that has only the keys of the user `monitor`."""
 
-    def shell(self, text, environment):
-        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    def shell(self, text, environment, *, is_forked=False):
+        program = command_proxy() if is_forked else Path(sys.executable)
+        path = f"{program.parent}{os.pathsep}{os.environ['PATH']}"
         return subprocess.run(
             ["/bin/sh", "-c", text.replace("http://127.0.0.1:9000", self.url(0))],
             env=environment | {"PATH": path, "HOME": str(self.folder)},
@@ -47,13 +49,18 @@ class Monitored(CodedCluster):
             f"[monitor]\naws_access_key_id = {keys['access_key']}\naws_secret_access_key = {keys['secret_key']}\n"
         )
 
-    def check(self):
-        done = self.shell(SCRIPT, {})
+    def check(self, *, is_forked=False):
+        done = self.shell(SCRIPT, {}, is_forked=is_forked)
         return done.returncode, done.stdout + done.stderr
 
     def alarm(self, text):
         """Wait until the check prints this text. It must then fail, without a traceback."""
-        code, output = wait_until(self.check, self.log_tails, accept=lambda done: text in done[1])
+        code, output = wait_until(
+            lambda: self.check(is_forked=True),
+            self.log_tails,
+            accept=lambda done: text in done[1],
+            every_s=1,
+        )
         assert (code, "Traceback" in output) == (1, False)
 
     def metric(self):
@@ -71,7 +78,7 @@ class Monitored(CodedCluster):
 
 @pytest.mark.system(long=True)
 def test_the_check_passes_only_for_a_healthy_server():
-    with quick_directory() as folder, Monitored(folder, nodes=1, tuned=QUICK) as store:
+    with quick_directory() as folder, Monitored(folder, nodes=1, tuned=SMALL) as store:
         store.revive(0)
         store.add_user()
         assert store.check() == (0, "")
@@ -95,7 +102,7 @@ def test_the_check_passes_only_for_a_healthy_server():
 
 
 def test_a_user_without_the_cluster_secret_gets_the_report_of_all_nodes():
-    with quick_directory() as folder, Monitored(folder, nodes=3, drives=1, tuned=QUICK) as store:
+    with quick_directory() as folder, Monitored(folder, nodes=3, drives=1, tuned=SMALL) as store:
         store.bootstrap(3)
         store.add_user()
         wait_until(store.check, store.log_tails, accept=lambda done: done == (0, ""))

@@ -20,12 +20,13 @@ from objstore.testing.ports import free_port
 from tests.console.conftest import running_browser, watched
 from tests.kit.clients.importing import PROGRAM, import_environment
 from tests.kit.clients.minio_admin import allow, deny, policy
+from tests.kit.machines.fork_server import command_proxy
 from tests.kit.machines.hosts import Hosts
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 from tests.kit.machines.samba import PASSWORD, DomainController
 from tests.kit.machines.slapd import Slapd, group_dn, password_of, user_dn
-from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import program, require
@@ -177,7 +178,7 @@ def command(server, *words):
         "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
     }
     done = subprocess.run(
-        [PROGRAM, *words, "--url", server.endpoint_url],
+        [command_proxy(), *words, "--url", server.endpoint_url],
         env=keys,
         capture_output=True,
         text=True,
@@ -319,7 +320,7 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
         mc(minio, tmp_path, ["admin", "cluster", "iam", "export", "ALIAS", "--output", "iam.zip"])
         with S3Server(environment=variables(slapd.settings()), syncs=False) as imported:
             words = [
-                PROGRAM,
+                command_proxy(),
                 "import",
                 minio.endpoint_url,
                 "--to",
