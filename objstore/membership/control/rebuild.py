@@ -45,7 +45,7 @@ from objstore.model.instant import Clock
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.tasks import gather
+from objstore.tasks import background, gather
 
 __all__ = [
     "EXPORT",
@@ -62,7 +62,8 @@ __all__ = [
 _PIECE_BYTES: Final = 512 * 1024
 _EXPORTS_MAX: Final = 4
 _FOUNDING_S: Final = 120.0
-_CLAIM_S: Final = 2 * _FOUNDING_S
+_CLAIM_S: Final = 5.0
+"""A claim lasts this long unless it is renewed. It only prevents wasted work: the fences keep two rebuilds apart."""
 _LOOK_S: Final = 0.2
 _AT_ONCE: Final = 64
 
@@ -325,12 +326,20 @@ class Recovery:
                     raise
             return True
 
+        async def renew() -> None:
+            while True:
+                await asyncio.sleep(_CLAIM_S / 3)
+                await self._claim((self._address, True))
+                await CLAIM.broadcast(peers.values(), (self._address, True), timeout_s=_CLAIM_S / 3)
+
         async with self._recovering, AsyncExitStack() as stack:
             is_claimed = True
             for address in sorted([self._address, *peers]):
                 stack.push_async_callback(ask, address, is_wanted=False)
                 if not (is_claimed := await ask(address, is_wanted=True)):
                     break
+            else:
+                await stack.enter_async_context(background(renew))
             yield is_claimed
 
     async def _carry_out(self, plan: _Plan) -> Recovered:

@@ -189,7 +189,8 @@ class PeerSync:
     async def _fetch(self, peer: MirrorPeer) -> bool:
         """Return whether the mirror now has all changes that the peer had."""
         mirror, position = self._mirror, Position.of(peer.control_position)
-        if mirror.position.revision and position.recoveries > mirror.position.recoveries:
+        is_rebuilt = mirror.position.revision and position.recoveries > mirror.position.recoveries
+        if is_rebuilt or mirror.awaits_rebuild:
             mirror.raise_fence(position.recoveries)
             return False
         cursor = mirror.cursor()

@@ -8,7 +8,7 @@ import traceback
 from binascii import a2b_base64
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, MutableMapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
@@ -16,10 +16,13 @@ from typing import Any, Final, NamedTuple, NoReturn
 import apsw
 import structlog
 
+from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import build_settings
+from objstore.drives.control_mirror import mirror_in
+from objstore.membership.control.directory import mirror_file
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from tests.kit.control_simulation.etcd import Entry, EtcdModel
@@ -145,8 +148,8 @@ class Cluster:
         )
         with suppress(ObjstoreError, apsw.Error):
             items = [item for item in await control.list(_CHANGES) if item.key in self.acknowledged]
-            if items and self._chance.random() < 0.3:
-                item, exists = self._chance.choice(items), self._chance.random() < 0.5
+            if items and self._chance.random() < 0.5:
+                item, exists = self._chance.choice(items), self._chance.random() < 0.7
                 key, value = item.key, b"%s%d" % (_CONDITIONAL, control.position.recoveries)
                 if exists:
                     return bool(await store.put(key, value, expected_revision=item.revision))
@@ -187,6 +190,14 @@ class Cluster:
     def missing_on(self, node: Node) -> list[str]:
         items = node.etcd.home.control.files.reader.list(_CHANGES, after="", limit=0)
         return self.missing({item.key for item in items})
+
+    def forgive(self, drives: Collection[Path]) -> None:
+        """Stop expecting the changes that the newest mirror on these drives lacks."""
+        with closing(ControlReader(mirror_file(max(drives, key=mirror_in)))) as reader:
+            for key in self.missing(
+                {item.key for item in reader.list(_CHANGES, after="", limit=0)}
+            ):
+                del self.acknowledged[key]
 
     def check_serving_nodes(self) -> None:
         for host, node in self.running().items():

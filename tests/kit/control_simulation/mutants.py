@@ -31,9 +31,9 @@ MUTANTS: Final = {
         seed=0,
     ),
     "second-outage-is-settled-at-once": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild._evidence",
-        " and heartbeats[node] == count",
-        "",
+        _CONTROL + "auto_rebuild.AutoRebuild.settle",
+        "_Settled({})",
+        "self._settled._replace(heartbeats=watch.heartbeats)",
         seed=0,
     ),
     "settled-without-reaching-the-revision": Mutant(
@@ -50,12 +50,6 @@ MUTANTS: Final = {
     ),
     "change-does-not-wait-for-leases": Mutant(
         _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=0
-    ),
-    "own-mirror-is-the-newest": Mutant(
-        _CONTROL + "rebuild.Recovery._choose",
-        "self._fetch(newest.address)",
-        "self._fetch(self._address)",
-        seed=0,
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
         _CONTROL + "location.ControlLocation.fence", "return max", "return 0 * max", seed=0

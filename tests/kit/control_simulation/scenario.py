@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
+
+import apsw
 
 from objstore.cluster.etcd.member_files import read_fence
 from objstore.drives.control_mirror import mirror_in
@@ -43,7 +44,7 @@ class Scenario:
         self._exchanged: dict[Host, str] = {}
         self._swapped: list[Host] = []
         self._snapshot_of = chance.choice(self._hosts)
-        self._has_operator = False
+        self._has_operator = self._needs_operator = False
         self._faults: dict[Callable[[], Coroutine[Any, Any, None]], int] = {
             self._lose_node: 4,
             self._write_and_crash: 3,
@@ -52,7 +53,7 @@ class Scenario:
             self._fail_drive: 1,
             self._fail_members: 6,
             self._power_cut: 2,
-            self._empty_volumes: 2,
+            self._empty_volumes: 3,
             self._stale_volumes: 2,
             self._swap_volumes: 1,
             self._restore_some: 4,
@@ -71,6 +72,8 @@ class Scenario:
             self._restore()
         await self._expect_service("the cluster does not start")
         self._snapshot_of.snapshot()
+        if chance.random() < 0.2:
+            await self._test_status()
         for _ in range(chance.randint(2, 6)):
             self._send_changes()
             await chance.choices([*self._faults], [*self._faults.values()])[0]()
@@ -118,18 +121,20 @@ class Scenario:
             )
         )
 
-    async def _accepts_change(self) -> bool:
+    async def _accepts_change(self, limit_s: float = 30) -> bool:
         cluster = self.cluster
+        if not cluster.running():
+            return False
         host, node = self._chance.choice([*cluster.running().items()])
         change = cluster.spawn(host, cluster.change(host, node, is_by_client=True))
-        return bool((await asyncio.wait([change], timeout=30))[0] and change.result())
+        return bool((await asyncio.wait([change], timeout=limit_s))[0] and change.result())
 
     async def _expect_service(self, state: str) -> None:
         end_s = self.cluster.loop.now_s + _RETURN_S
         while self.cluster.loop.now_s < end_s:
-            if await self._wait(20, self._is_healthy) and await self._accepts_change():
+            if await self._wait(10, self._is_healthy) and await self._accepts_change():
                 return
-            if self._has_operator and not self._is_automatic:
+            if self._needs_operator or (self._has_operator and not self._is_automatic):
                 await self._recover()  # The command may have been interrupted.
             await asyncio.sleep(0.25)
         for host in self._hosts:
@@ -159,6 +164,10 @@ class Scenario:
         host, node = chance.choice([*running.items()])
         if not await self._accepts_change():
             return
+        if chance.random() < 0.5:
+            self._crash(chance.choice([each for each in self._hosts if each is not host]))
+            await self._wait(chance.choice([0, 2]))
+            running = cluster.running()
         if chance.random() < 0.7 and await cluster.spawn(host, node.etcd.rebuild.is_possible()):
             promise = "etcd survives the loss of its members' drives"
             for each in running:
@@ -335,7 +344,17 @@ class Scenario:
 
     async def _fail_members(self) -> None:
         """Fail enough drives to take the quorum. Often another fault strikes at a random step of the rebuild."""
-        chance = self._chance
+        cluster, chance = self.cluster, self._chance
+        if (
+            chance.random() < 0.3
+        ):  # The first node, which is usually chosen, has not got the last changes.
+            self._note("the disks of a are slow for a moment")
+            self._hosts[0].process.disk_s = 3.0
+            for host, node in [*cluster.running().items()][1:]:
+                await asyncio.wait(
+                    [cluster.spawn(host, cluster.change(host, node, is_by_client=False))], timeout=1
+                )
+            self._hosts[0].process.disk_s = 0.001
         members = [
             (host, host.member) for host in self._hosts if host.member and host.process.is_running
         ]
@@ -346,6 +365,8 @@ class Scenario:
             self._fail(
                 host, next(drive for drive in host.drives if member.wal.is_relative_to(drive))
             )
+        if chance.random() < 0.3:
+            await self._wait(0.4)
         self._send_changes()
         struck = self._interrupt_rebuild() if chance.random() < 0.6 else []
         if await self._wait(chance.choice([1, 5, 8]), lambda: struck) and chance.random() < 0.5:
@@ -379,11 +400,19 @@ class Scenario:
     async def _empty_volumes(self) -> None:
         """One or two nodes start on empty volumes, perhaps while the others return."""
         if "empty" not in self._exchanged.values() and not (self._swapped or self._has_operator):
+            if (
+                self._chance.random() < 0.6
+            ):  # A node misses a change, and returns with an old mirror.
+                self._crash(self._chance.choice(self._hosts))
+                await self._wait(0.5)
+                await self._accepts_change(6)
             hosts = [host for host in self.cluster.running() if host not in self._exchanged]
             for host in self._chance.sample(hosts, min(len(hosts), self._chance.choice([1, 2, 2]))):
                 self._exchange(host, "empty")
             self._restore(0.9)
-            await self._wait(self._chance.choice([1, 8]))
+            await self._wait(self._chance.choice([1, 6, 6]))
+            if self._chance.random() < 0.2:
+                await self._give_up_volumes()
 
     async def _stale_volumes(self) -> None:
         is_whole = not (
@@ -428,6 +457,18 @@ class Scenario:
 
     # --- the operator
 
+    async def _give_up_volumes(self) -> None:
+        """The original volumes of the empty nodes are gone for good. The operator accepts the loss of what only they had."""
+        if set(self._exchanged.values()) == {"empty"}:
+            self._note(f"the original volumes of {[*self._exchanged]} are destroyed")
+            self._restore()
+            self.cluster.forgive(
+                [d for host in self._hosts if host not in self._exchanged for d in host.drives]
+            )
+            self._exchanged.clear()
+            self._has_operator = self._needs_operator = True
+            await self._expect_service("the operator has given up the lost volumes")
+
     async def _recover(self) -> None:
         """Run `cluster recover` without giving up any node or volume. It may refuse, but must lose nothing."""
         cluster, host = self.cluster, self._chance.choice(self._hosts)
@@ -441,14 +482,12 @@ class Scenario:
             return
 
         async def command() -> None:
-            outcome: object = "has failed"
-            with suppress(Exception):
-                try:
-                    outcome = await RECOVER_CLUSTER.call(
-                        RouterClient(listener.router), RecoverCommand()
-                    )
-                except ObjstoreError as error:
-                    outcome = error
+            try:
+                outcome: object = await RECOVER_CLUSTER.call(
+                    RouterClient(listener.router), RecoverCommand()
+                )
+            except (ObjstoreError, apsw.Error, OSError) as error:
+                outcome = error
             self._note(f"cluster recover: {outcome}"[:200], host.name)
 
         self._has_operator = True
