@@ -86,6 +86,18 @@ SPACE = {"logical_bytes": 9, "physical_bytes": 3, "is_physical_partial": True}
 REJECTION = {"status": 400, "count": 2, "code": "c", "message": "m", "time": "t"} | dict.fromkeys(
     ("operation", "access_key", "address", "user_agent", "request_id", "example"), "s"
 )
+EVIDENCE = {
+    "node_id": "n",
+    "member": {"standing": "member", "founding": ""},
+    "position": [1, 0, 7, 0],
+    "fence": 2,
+    "nodes": [["n", "a:1", "zone-1", ["storage"], 5, "", ""]],
+    "owners": {"d": "n"},
+    "drives": ["d"],
+    "settled": ["m"],
+    "unsettled": ["o"],
+    "voters": ["a:1"],
+}
 ADDED = {
     "node.minio_metrics": (Method, [b""], [pack([["s3_requests_total", "PutObject", 2]])]),
     "owner.rejected": (Method, [b""], [pack({"requests": [REJECTION], "silent": []})]),
@@ -146,6 +158,8 @@ ADDED = {
     "cluster.recover": (Method, [pack({"without": ["b:1"], "is_dry_run": True})], [pack(RECOVERY)]),
     "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
     "control.claim": (Method, [pack(["a:1", True])], [pack(True)]),
+    "control.evidence": (Method, [b""], [pack(EVIDENCE)]),
+    "control.fence": (Method, [pack(["a:1", 2])], [b""]),
     "control.rebuild": (Method, [b""], [b""]),
     "recovery.count": (
         Method,

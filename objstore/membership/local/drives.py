@@ -226,11 +226,11 @@ async def _replaced_nodes(
     """
     drives = records_in(await control.list(DRIVES)).values()
     held = {record.path for record in drives if record.node == own}
-    vacant = {str(directory.absolute()) for directory in settings.storage.dirs} - held
+    listed = {str(directory.absolute()) for directory in settings.storage.dirs}
 
     def is_remnant(node: NodeRecord) -> bool:
         paths = {record.path for record in drives if record.node == node.node_id}
-        return node.is_data_node and paths <= vacant
+        return node.is_data_node and held <= listed and paths == listed - held
 
     here = [
         n for n in (await list_nodes(control)).values() if n.address == own_node(settings.cluster)

@@ -28,40 +28,48 @@ MUTANTS: Final = {
         _CONTROL + "rebuild_rules.decide",
         "    is_lost =",
         "    needed -= reports.keys() - present.keys()\n    is_lost =",
-        seed=0,
+        seed=28,
     ),
     "second-outage-is-settled-at-once": Mutant(
         _CONTROL + "auto_rebuild.AutoRebuild.settle",
         "_Settled({})",
         "self._settled._replace(heartbeats=watch.heartbeats)",
-        seed=0,
+        seed=7,
     ),
     "settled-without-reaching-the-revision": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild.settle", "(revision=revision)", "()", seed=0
+        _CONTROL + "auto_rebuild.AutoRebuild.settle", "(revision=revision)", "()", seed=7
     ),
     "offline-node-need-not-be-settled": Mutant(
-        _CONTROL + "rebuild_rules._missing_mirrors", " and node.node_id in settled", "", seed=0
+        _CONTROL + "rebuild_rules._missing_mirrors", " and node.node_id in settled", "", seed=7
     ),
     "change-needs-no-confirmation": Mutant(
         _CONTROL + "serving_leases.ServingLeases.propagate",
         "raise public_error(UNCONFIRMED)",
         "pass",
-        seed=0,
+        seed=36,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=0
+        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=1
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
-        _CONTROL + "location.ControlLocation.fence", "return max", "return 0 * max", seed=0
+        _CONTROL + "location.ControlLocation.fence",
+        "return max",
+        "return 0 * max",
+        seed=2,
+        violation="no service",
     ),
     "conditional-write-is-repeated": Mutant(
         "objstore.cluster.control.etcd_mirror.EtcdMirror._call",
         "call.names_revision",
         "False",
-        seed=0,
+        seed=3,
     ),
     "status-ignores-the-evidence": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild.is_possible", "return not", "return True or", seed=0
+        _CONTROL + "auto_rebuild.AutoRebuild.is_possible",
+        "return not",
+        "return True or",
+        seed=31,
+        violation="false status",
     ),
 }
 

@@ -135,7 +135,8 @@ class Scenario:
             if await self._wait(10, self._is_healthy) and await self._accepts_change():
                 return
             if self._needs_operator or (self._has_operator and not self._is_automatic):
-                await self._recover()  # The command may have been interrupted.
+                self._restore()  # A fault may have interrupted the command.
+                await self._recover()
             await asyncio.sleep(0.25)
         for host in self._hosts:
             self._note(
