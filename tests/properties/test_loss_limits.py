@@ -298,8 +298,11 @@ def write(ring, scheme, partition, working_drives, *, is_hasty=False):
 
 
 def is_rebuilt(group, guarantee, gone):
-    """The last change may be in only one mirror of each node."""
+    """Most voters must keep a drive. The last change may be in only one mirror of each node."""
     mirrors = group.mirrors
+    nodes = {place.node for place in mirrors if gone.isdisjoint(place)}
+    if 2 * sum(place.node in nodes for place in group.current) <= group.size:
+        return False
     if guarantee == "no_data_loss":
         mirrors = {place.node: place for place in mirrors}.values()
     return group.current and any(gone.isdisjoint(place) for place in mirrors)

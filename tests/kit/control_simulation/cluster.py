@@ -25,6 +25,7 @@ from objstore.drives.control_mirror import mirror_in
 from objstore.membership.control.directory import mirror_file
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
+from objstore.replication.goals import TWO_NODES
 from tests.kit.control_simulation.etcd import Entry, EtcdModel
 from tests.kit.control_simulation.host import Host, Node
 from tests.kit.control_simulation.loop import PROCESS
@@ -72,11 +73,14 @@ class Cluster:
         secret.touch(0o600)
         secret.write_text(new_secret(bytes(32)).text)
         names = "abcdef"[:size]
+        self.marks_out = chance.choice([False, True]) and size > 3
         shared = {
             "join": tuple(f"{name}:1" for name in names),
             "cluster_secret_file": secret,
             "initial_drive_tolerance": drive_tolerance,
-            "node_out_after_s": chance.choice([0, OUT_AFTER_S]),
+            "node_out_after_s": OUT_AFTER_S * self.marks_out,
+            # The default code of two drives in each node needs every node, so none would be marked out.
+            "initial_data_tolerance": TWO_NODES if self.marks_out else "auto",
         }
         self.hosts = [
             Host(

@@ -72,6 +72,9 @@ class Scenario:
             self._restore()
         await self._expect_service("the cluster does not start")
         self._snapshot_of.snapshot()
+        if cluster.marks_out:
+            self._take_away(chance.choice(self._hosts))
+            await self._wait(3 * OUT_AFTER_S, lambda: cluster.events["node_given_up"])
         if chance.random() < 0.2:
             await self._test_status()
         for _ in range(chance.randint(2, 6)):
