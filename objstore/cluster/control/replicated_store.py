@@ -172,6 +172,8 @@ class ReplicatedControlStore:
                     self._waiting_for_space.add(name)
                 await self._load_dump(name, path)
             self._waiting_for_space.discard(name)
+            if instead_of != name:
+                self.lose(instead_of)  # If it stayed open, it could get a vote again.
             members = tuple(name if m == instead_of else m for m in self.members)
             if name not in members:
                 members = _choose(members, [n for n in self._replicas if n not in self._avoided])

@@ -336,3 +336,16 @@ def test_opening_replicas_on_drives_without_free_inodes_raises_storage_full(tmp_
             await store_over(tmp_path).__aenter__()
 
     asyncio.run(scenario())
+
+
+def test_a_replaced_replica_that_was_still_open_never_votes_again(tmp_path):
+    """The monitor leaves a returning replica open while there is no majority, and may then give its drive a new ID."""
+
+    async def scenario():
+        async with store_over(tmp_path, "abcdefg") as store:
+            await store.adopt("new", tmp_path / "new.sqlite", instead_of="a")
+            store.lose("b")
+            await store.adopt("g", tmp_path / "g.sqlite", instead_of="g")
+            assert set(store.members) == {"new", "c", "d", "e", "f"}
+
+    asyncio.run(scenario())
