@@ -82,11 +82,11 @@ class MemberFiles:
         return 0 if self.is_bootstrapping else _number(self._generation)
 
     def can_serve(self) -> bool:
-        """Return whether the etcd member has data and still has the address under which the other members know it.
+        """Return whether the member has data and a vote, and still has the address under which the other members know it.
 
         The address matters because members cannot find each other if all of them have changed address.
         """
-        return self.has_data() and self.address() == self._own.member_url
+        return self.has_data() and not self.is_joining and self.address() == self._own.member_url
 
     def address(self) -> str:
         """Return the peer URL under which the other etcd members know this member."""

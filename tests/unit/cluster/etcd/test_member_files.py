@@ -79,3 +79,13 @@ def test_data_that_a_rebuild_has_overruled_outlives_later_rebuilds(tmp_path):
         files.set_aside()
     kept = {path.parent.name: path.read_text() for path in tmp_path.glob("*/db")}
     assert kept == {"lost-0": "first", "lost-1": "second", "lost": "third"}
+
+
+def test_a_learner_does_not_count_toward_the_majority_that_prevents_a_recovery(tmp_path):
+    files = MemberFiles(tmp_path, OWN)
+    files.begin_joining("a=1")
+    (files.data / "member" / "wal").mkdir(parents=True)
+    (files.data / "member" / "wal" / "0.wal").touch()
+    assert not files.can_serve()
+    files.record_served()
+    assert files.can_serve()
