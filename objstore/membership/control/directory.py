@@ -169,7 +169,7 @@ class ControlDirectory:
     # --- recovery
 
     async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> None:
-        """Leave every etcd before this rebuild for good, and call `prepare` with the folder of the stopped member.
+        """Permanently leave every etcd before this rebuild, and call `prepare` with the folder of the stopped member.
 
         Raises `Unavailable` if a later rebuild has begun, and `OSError`.
         """

@@ -1,7 +1,7 @@
 """Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
 
     1. the called node claims all others                   so that only one node rebuilds; each silent node must be named
-    2. every node raises its fence, on all of its drives   it leaves the old etcd for good, and its mirror stops changing
+    2. every node raises its fence, on all of its drives   it never uses the old etcd again, and its mirror stops changing
     3. the newest mirror is read                           changes have one order, so it contains all other mirrors
     4. the called node starts a single-member etcd
     5. all items are written, the cluster ID last          until then, no node replaces its mirror

@@ -1,1 +1,1 @@
-"""`cluster recover`: restores a majority after most replicas were lost for good."""
+"""`cluster recover`: restores a majority after most replicas were permanently lost."""

@@ -1,12 +1,12 @@
 """The server side of `objstore-node cluster recover`: restores a majority for etcd and for every metadata partition.
 
     1. survey the catalog files of all nodes, and plan         a dry run ends here; nodes that wait in startup take part
-    2. rebuild etcd if it has no majority                      `recovery`
+    2. rebuild etcd if it has no majority                      `control.rebuild`
     3. plan again, once new drives have registered             they could not while etcd was down
     4. record that a catalog recovery is pending
     5. expel the lost nodes and mark them removed              `expulsion`; before any history diverges from theirs
     6. quarantine overruled catalogs that could return         `catalog_copies`; then back to 3
-    7. make one survivor the only voter of each partition      `catalog_recovery`; back to 3 if a copy is unreadable
+    7. make one survivor the only voter of each partition      `catalog_plan`; back to 3 if a copy is unreadable
     8. assign these replicas as leaders, and reopen buckets
     9. delete the pending record
 

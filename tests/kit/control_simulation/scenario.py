@@ -462,7 +462,7 @@ class Scenario:
     # --- the operator
 
     async def _give_up_volumes(self) -> None:
-        """The original volumes of the empty nodes are gone for good. The operator accepts the loss of what only they had."""
+        """The original volumes of the empty nodes are permanently lost. The operator accepts the loss of what only they had."""
         if set(self._exchanged.values()) == {"empty"}:
             self._note(f"the original volumes of {[*self._exchanged]} are destroyed")
             self._restore()
