@@ -6,7 +6,7 @@ come back. A present node that is not out is a *witness*. The nodes rebuild etcd
 1. Most data nodes are witnesses. A client's change is acknowledged when half of them have it, so some witness has it.
 2. Every other data node is *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That covers
    the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
-3. Half of the old etcd's voters are present and have a drive. They record that they left it, so it never has a quorum again.
+3. Half of the old etcd's voters respond and have a drive. They record that they left it, so it never has a quorum again.
 """
 
 from __future__ import annotations
@@ -121,9 +121,8 @@ def _unfenced(
 ) -> set[str]:
     """Apply rule 3 to every known list of voters."""
     lists = [set(each.voters) for each in informed if each.voters]
-    if (
-        not lists
-    ):  # Any other node may be a voter, also one that is out. It may even be the only one.
+    if not lists:
+        # Any other node may be a voter, also one that is out. It may even be the only one.
         others = {node.address for node in nodes} - able.keys()
         known = [at for at, member in able.items() if member.has_data and not member.is_joining]
         lists = [others.union(known)]
