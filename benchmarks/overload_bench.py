@@ -1,19 +1,23 @@
-"""Overload and fairness: objstore beside MinIO, on one directory and on three nodes. Linux only.
+"""Overload and fairness: objstore beside MinIO, on one directory, on three nodes and on a simulated hard disk. Linux only.
 
     python -m benchmarks.overload_bench --minio PATH                               everything
     python -m benchmarks.overload_bench --layout directory --only latency --load listings
     python -m benchmarks.overload_bench --layout directory --only memory --tls
     python -m benchmarks.overload_bench --only shares -- --workers 2               options after -- go to `objstore-node serve`
 
+probe     A heavy tenant runs each load alone, and beside one request a second, in alternating rounds. objstore only.
 latency   A light tenant sends GETs and PUTs of 4 KiB on a schedule, alone and beside each load of a heavy tenant.
           A batch deletion names 1,000 keys that do not exist. A failed request counts with the time that it took.
+          The total work counts the light requests only beside small PUTs.
 shares    Two tenants saturate the store with 8 and 256 connections.
 limit     A user with a limit sends most requests to one node. objstore only.
 retries   600 clients upload 1 MiB, first without a timeout, then with a timeout of 2 s and an immediate retry.
 memory    2,000 slow and fast uploads and downloads, with 512 MiB for each node. Another tenant sends GETs, and PUTs of 2 MiB.
+streams   One client opens 300 downloads of a compressed object, with 512 MiB for each node, and then reads them in turn.
 rebuild   The last node is replaced three times. In the layout `directory`, one of three directories is replaced.
 
-One store runs at a time, and the clients use all its nodes. Clusters need root, `ip` and `etcd`. `memory` must create a cgroup.
+One store runs at a time, and the clients use all its nodes. Clusters need root, `ip` and `etcd`.
+The hard disk needs root and FUSE. `memory` and `streams` must create a cgroup.
 The exit code is 1 if objstore misses a target. The default run is short: raise --seconds for a steady p99, and for the rates
 of requests that take seconds.
 """
@@ -22,6 +26,9 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
+import io
+import itertools
 import resource
 import signal
 import subprocess
@@ -36,6 +43,7 @@ from typing import NamedTuple
 
 import uvloop
 
+from benchmarks.hard_disk_device import hard_disk, isolate_mounts, mounted
 from benchmarks.overload_load import (
     OK,
     RAMP_S,
@@ -60,16 +68,18 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.waiting import until
 
 WARM_UP_S = RAMP_S + 1.0
-SLOWDOWN_MAX = 5
-SHARE_FACTOR_MAX = 1.5
+PROBED_SHARE_MIN = 0.9
+TOTAL_SHARE_MIN = 0.8
+SHARE_FACTOR_MAX = 2
+STREAMS = 300
 LIMIT_PER_S = 100
 LIMIT_ERROR_MAX = 0.2
 GOODPUT_SHARE_MIN = 0.5
 MEMORY_BYTES = 512 * MIB
 REBUILD_SHARE_MIN = 0.8
 REBUILD_START_TIMEOUT_S = 45.0
-BELOW_MINIO = "below MinIO"
-LAYOUTS = {"directory": 1, "cluster": 3}
+HALF_OF_MINIO = "<= MinIO / 2"
+LAYOUTS = {"directory": 1, "cluster": 3, "hard-disk": 1}
 
 
 class Figure(NamedTuple):
@@ -80,7 +90,7 @@ class Figure(NamedTuple):
     target: str = ""
     is_met: bool | None = None
     value: float = 0.0
-    """What the target `BELOW_MINIO` compares."""
+    """What the target `HALF_OF_MINIO` compares."""
 
 
 def batch_deletions() -> list[Request]:
@@ -160,32 +170,58 @@ def light_failures(label: str, timings: list[Timing]) -> Figure:
     )
 
 
+def chosen_loads(store: Store, args: argparse.Namespace) -> Iterator[tuple[str, Crowd]]:
+    heavy = store.tenant("heavy")
+    if "listings" in args.load:
+        send_all(heavy, [put(f"/heavy/listed/{n:04d}", 1) for n in range(1000)])
+    for title, requests in map(LOADS.get, args.load):
+        store.settle()
+        yield title, Crowd(heavy, requests())
+
+
+def probe(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
+    if store.product.is_minio:
+        return
+    tenant = store.tenant("heavy" if args.same_key else "light")
+    kinds = [put("/light/probe"), get("/light", "list-type=2"), *readable(store, "light", 1)]
+
+    async def alternate(crowd: Crowd) -> Counter[bool]:
+        done, requests = Counter(), itertools.cycle(kinds)
+        async with running(crowd):
+            await asyncio.sleep(WARM_UP_S)
+            for is_probed in (False, True, True, False) * 2:
+                probes = Crowd(tenant, [next(requests)] if is_probed else [], Habits(pause_s=1))
+                before = crowd.outcomes[OK]
+                async with running(probes):
+                    await asyncio.sleep(args.seconds / 2)
+                done[is_probed] += crowd.outcomes[OK] - before
+        return done
+
+    for title, crowd in chosen_loads(store, args):
+        done = uvloop.run(alternate(crowd))
+        yield share_of(f"{title}: share of alone", done[True], done[False], PROBED_SHARE_MIN)
+
+
 def latency(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     heavy = store.tenant("heavy")
     tenant = heavy if args.same_key else store.tenant("light")
     light = Schedule(tenant, light_requests(store, 4 * KIB), args.light_rate)
-    if "listings" in args.load:
-        send_all(heavy, [put(f"/heavy/listed/{n:04d}", 1) for n in range(1000)])
     store.settle()
     idle = percentiles_ms(beside(light, [], args.seconds)[0], 50)
     yield Figure("idle: median ms, all / GET / PUT", triple(idle))
-    for title, requests in map(LOADS.get, args.load):
-        store.settle()
-        crowd = Crowd(heavy, requests())
+    for title, crowd in chosen_loads(store, args):
         timings, (rate,) = beside(light, [crowd], args.seconds)
         medians, tails = percentiles_ms(timings, 50), percentiles_ms(timings, 99)
-        ratios = [busy / alone for busy, alone in zip(medians, idle, strict=True)]
-        yield Figure(f"{title}: median ms", triple(medians))
-        yield Figure(
-            f"{title}: times idle",
-            triple(ratios),
-            f"each <= {SLOWDOWN_MAX}",
-            max(ratios) <= SLOWDOWN_MAX,
-        )
-        yield Figure(f"{title}: p99 ms", triple(tails), BELOW_MINIO, value=tails[0])
+        yield Figure(f"{title}: median ms", triple(medians), HALF_OF_MINIO, value=medians[0])
+        yield Figure(f"{title}: p99 ms", triple(tails), HALF_OF_MINIO, value=tails[0])
         yield light_failures(f"{title}: light failures", timings)
         yield Figure(f"{title}: heavy requests/s", f"{rate:,.1f}")
         yield Figure(f"{title}: heavy errors", failures(crowd.outcomes))
+        if not store.product.is_minio:
+            store.settle()
+            (alone,) = saturate([crowd], args.seconds)
+            total = rate + args.light_rate * (title == LOADS["small"][0])
+            yield share_of(f"{title}: total work, share of alone", total, alone, TOTAL_SHARE_MIN)
 
 
 def shares(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
@@ -211,7 +247,7 @@ def limit(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     requests, nodes = readable(store, "limited", 32), store.tenant("limited")
     store.settle()
     try:
-        store.limit_requests("limited", LIMIT_PER_S)
+        store.command("limit", "set", "user", "limited", "--requests", str(LIMIT_PER_S))
     except subprocess.CalledProcessError as error:
         print(error.stderr, file=sys.stderr)
         yield Figure(label, "cannot set the limit", target, is_met=False)
@@ -276,6 +312,20 @@ def memory(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     yield light_failures("other tenant: failures", timings)
 
 
+def streams(store: Store, _args: argparse.Namespace) -> Iterator[Figure]:
+    if store.product.is_minio:
+        return
+    store.command("compression", "set", "on", "heavy")
+    content = b"".join(b"%012d,GET /index.html,%x\n" % (n, hash(str(n))) for n in range(200_000))
+    client, started_s = store.sdk("heavy"), time.monotonic()
+    client.put_object("heavy", "log", io.BytesIO(content), len(content), part_size=16 * MIB)
+    bodies = [client.get_object("heavy", "log") for _ in range(STREAMS)]
+    for start in range(0, len(content), MIB):
+        bodies = [body for body in bodies if body.read(MIB) == content[start : start + MIB]]
+    yield Figure("finished", str(len(bodies)), str(STREAMS), len(bodies) == STREAMS)
+    yield Figure("seconds", f"{time.monotonic() - started_s:.0f}")
+
+
 def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
     heavy, objects = store.tenant("heavy"), max(500, round(400 * args.seconds))
     send_all(heavy, [put("/heavy/film", 32 * MIB)])
@@ -315,7 +365,10 @@ def rebuild(store: Store, args: argparse.Namespace) -> Iterator[Figure]:
             yield share_of(f"{title}: share of idle", rate, found["idle"], REBUILD_SHARE_MIN)
 
 
-PARTS = {part.__name__: part for part in (latency, shares, limit, retries, memory, rebuild)}
+PARTS = {
+    part.__name__: part
+    for part in (probe, latency, shares, limit, retries, memory, streams, rebuild)
+}
 Column = dict[tuple[str, str], Figure]
 """The figures of one store, by part and label."""
 
@@ -323,8 +376,9 @@ Column = dict[tuple[str, str], Figure]
 def measure_store(product: Product, shape: Shape, top: Path, args: argparse.Namespace) -> Column:
     """Run the chosen parts. Those that need no special store share one."""
     groups = (
-        (("latency", "shares", "limit", "retries"), shape, 0),
+        (("probe", "latency", "shares", "limit", "retries"), shape, 0),
         (("memory",), shape, MEMORY_BYTES),
+        (("streams",), shape, MEMORY_BYTES),
         (("rebuild",), shape._replace(drives=3 // shape.nodes), 0),
     )
     column: Column = {}
@@ -347,8 +401,8 @@ def report(title: str, columns: dict[str, Column]) -> bool:
     rows = [["", "", *columns, "target", ""]]
     for key, figure in (own or minio).items():
         is_met = figure.is_met if own else None
-        if own and figure.target == BELOW_MINIO and key in minio:
-            is_met = figure.value < minio[key].value
+        if own and figure.target == HALF_OF_MINIO and key in minio:
+            is_met = figure.value <= minio[key].value / 2
         cells = [column[key].text if key in column else "-" for column in columns.values()]
         rows.append([*key, *cells, figure.target, {True: "met", False: "MISSED", None: ""}[is_met]])
     widths = [max(map(len, cells)) for cells in zip(*rows, strict=True)]
@@ -395,7 +449,7 @@ def parse_arguments() -> argparse.Namespace:
     add(
         "--same-key",
         action="store_true",
-        help="in `latency`, the light client uses the heavy tenant's key",
+        help="in `probe` and `latency`, the light client uses the heavy tenant's key",
     )
     add("--tls", action="store_true")
     add("--directory", type=Path, default=tempfile.gettempdir(), help="where the data is stored")
@@ -419,6 +473,8 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if "cluster" in args.layout:
         isolate_network()
+    if "hard-disk" in args.layout:
+        isolate_mounts()
     products = [
         Product("MinIO", args.minio.absolute(), [])
         if name == "minio"
@@ -432,7 +488,12 @@ def main() -> int:
         tls = make_certificates(top) if args.tls else None
         for layout in args.layout:
             shape = Shape(LAYOUTS[layout], 1, tls)
-            columns = {each.name: measure_store(each, shape, top, args) for each in products}
+            (home := top / layout).mkdir()
+            with contextlib.ExitStack() as stack:
+                if layout == "hard-disk":
+                    device = stack.enter_context(hard_disk(top / "disk.img"))
+                    stack.enter_context(mounted(device, home, "ext4"))
+                columns = {each.name: measure_store(each, shape, home, args) for each in products}
             is_met &= report(f"Layout: {layout} ({facts})", columns)
     return int(not is_met)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import urllib3
-from minio import MinioAdmin
+from minio import Minio, MinioAdmin
 from minio.credentials import StaticProvider
 
 from benchmarks import sdk_servers
@@ -155,13 +155,18 @@ class Store:
         folders = [drive / folder] if self.product.is_minio else drive.glob("shards/*/")
         return sum(len(os.listdir(each)) for each in folders if each.is_dir())  # noqa: PTH208 - fewer objects
 
-    def limit_requests(self, user: str, per_s: int) -> None:
-        """Limit the request rate of a user. Raises `CalledProcessError`."""
-        arguments = ["limit", "set", "user", user, "--requests", str(per_s)]
+    def sdk(self, user: str) -> Minio:
+        """Return a client of the first node that does not retry."""
+        tls, address = self.shape.tls, self.tenant(user)[0].host_header.decode()
+        pool = urllib3.PoolManager(ca_certs=tls and str(tls.authority), retries=False, timeout=60)
+        return Minio(address, user, SECRET_KEY, secure=bool(tls), http_client=pool)
+
+    def command(self, *arguments: str) -> None:
+        """Run `objstore-node` as root. Raises `CalledProcessError`."""
         keys = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
         trust = {"SSL_CERT_FILE": str(self.shape.tls.authority)} if self.shape.tls else {}
         subprocess.run(
-            [self.product.program, *arguments, "--url", self.tenant(user)[0].url],
+            [self.product.program, *arguments, "--url", self.tenant(ACCESS_KEY)[0].url],
             env=self._environment | keys | trust | {"HOME": str(self._home)},
             capture_output=True,
             text=True,

@@ -33,7 +33,6 @@ import socket
 import sys
 import tempfile
 import termios
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -60,7 +59,6 @@ __all__ = [
     "sync_content",
     "unacknowledged_bytes",
     "use_large_pages",
-    "wanted_cpu_s",
 ]
 
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
@@ -216,15 +214,6 @@ def has_hung_up(descriptor: int) -> bool:
     poll = select.poll()
     poll.register(descriptor, getattr(select, "POLLRDHUP", 0))
     return bool(poll.poll(0))
-
-
-def wanted_cpu_s() -> float:
-    """Return the CPU time of this process, plus the time that this thread has waited for a core, where the system reports it."""
-    try:
-        waited_ns = int(Path("/proc/thread-self/schedstat").read_bytes().split()[1])
-    except OSError:
-        waited_ns = 0
-    return time.process_time() + waited_ns / 1e9
 
 
 def limit_unsent_bytes(connected: socket.socket, size_bytes: int) -> None:

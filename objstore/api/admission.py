@@ -10,14 +10,14 @@ from objstore.model.errors import SlowDown
 from objstore.model.limits import KIB, MIB
 from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
-from objstore.scheduling.costs import LONG_BYTES_MIN, RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
-from objstore.scheduling.ticket import CLIENT, CURRENT, STALE_S, Scheduler, Ticket
+from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
+from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
 
-__all__ = ["Admission", "body_memory", "is_long"]
+__all__ = ["UNCOUNTED_BYTES_MAX", "Admission"]
 
-_UNCOUNTED_BYTES_MAX: Final = 16 * KIB
+UNCOUNTED_BYTES_MAX: Final = 16 * KIB
 """A body up to this size counts as a part of its connection."""
-_UPLOAD_BYTES: Final = 128 * KIB
+_UPLOAD_BYTES: Final = 192 * KIB
 """What an upload holds beside its blocks."""
 _UNSIZED_UPLOAD_BYTES: Final = 1 * MIB
 """Its first bytes are buffered to choose a scheme."""
@@ -44,24 +44,25 @@ class Admission:
         request, operation = exchange.request, exchange.operation
         is_large, cost_s = False, REQUEST_S
         if request is not None and operation is not None and operation.body is not _NO_BODY:
-            small_max = SMALL_BYTES_MAX if operation.body is _STREAM else _UNCOUNTED_BYTES_MAX
+            small_max = SMALL_BYTES_MAX if operation.body is _STREAM else UNCOUNTED_BYTES_MAX
             if is_large := (length := _length(request) or 0) > small_max:
                 # Otherwise many uploads would begin before the first ones have work to show.
                 cost_s += min(length, _FIRST_BYTES) * RECEIVED_BYTE_S
         if request is not None and request.method == "POST" and operation is not None:
             is_large = is_large or operation.name in _OF_LARGE_UPLOADS
-        lane = self._scheduler.lane_of(tenant, is_large=is_large)
-        exchange.ticket = ticket = Ticket(self._scheduler, lane, exchange.scope.get(CLIENT))
+        client = exchange.scope.get(CLIENT)
+        exchange.ticket = ticket = Ticket(self._scheduler, tenant, client, is_large=is_large)
         exchange.ticket_token = CURRENT.set(ticket)
         return None if ticket.try_begin(cost_s) else self._wait(ticket, cost_s, tenant, bucket)
 
-    def obey_limits(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
-        """Count an authorized request toward its rate limits."""
+    def admit(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
+        """Count an authorized request toward its rate limits, and reserve memory for its body."""
         ticket = exchange.ticket
         if ticket is None or ticket.account is not None:
             return None
         ticket.account = account = self._scheduler.accounts.of(tenant, bucket)
-        return _wait_for_limits(ticket) if account.is_limited else None
+        size = _body_memory(exchange.request, exchange.operation)
+        return ticket.admit(1, size) if size or account.is_limited else None
 
     def end(self, exchange: Exchange, ticket: Ticket) -> None:
         ticket.report(1, exchange.error_code == "SlowDown")
@@ -70,35 +71,23 @@ class Admission:
 
     async def _wait(self, ticket: Ticket, cost_s: float, tenant: str, bucket: str) -> bool:
         try:
-            await ticket.begin(cost_s)
+            return await ticket.begin(cost_s)
         except SlowDown:
             ticket.account = self._scheduler.accounts.of(tenant, bucket)  # only to count it
             raise
-        return ticket.waited_s > STALE_S
 
 
-async def _wait_for_limits(ticket: Ticket) -> bool:
-    await ticket.obey(1, may_reject=True)
-    await ticket.turn(REQUEST_S)
-    ticket.charge(-REQUEST_S)
-    return ticket.waited_s > STALE_S
-
-
-def body_memory(request: S3Request, operation: Operation) -> int:
-    """Return the bytes to reserve before the body is read."""
+def _body_memory(request: S3Request | None, operation: Operation | None) -> int:
+    if request is None or operation is None or operation.body is _NO_BODY:
+        return 0
     length = _length(request)
-    if length is not None and length <= _UNCOUNTED_BYTES_MAX:
+    if length is not None and length <= UNCOUNTED_BYTES_MAX:
         return 0
     if operation.body is _STREAM:
         if length is None or operation.is_signed_in_form:
             return _UNSIZED_UPLOAD_BYTES
         return 2 * length if length <= SMALL_BYTES_MAX else _UPLOAD_BYTES
     return 2 * min(length or operation.body_bytes_max, operation.body_bytes_max)
-
-
-def is_long(request: S3Request) -> bool:
-    length = _length(request)
-    return length is None or length >= LONG_BYTES_MIN
 
 
 def _length(request: S3Request) -> int | None:

@@ -18,7 +18,7 @@ from objstore.s3.operation import Access as AccessKind
 from objstore.s3.operation import Operation
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import S3Request
-from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.service.permits import FindEncryption, FindVersion, Permits, Refresh
 from objstore.service.ports import ImpliedRequest
 
 __all__ = ["AuditedPermits", "unauthorized_access"]
@@ -33,8 +33,9 @@ class AuditedPermits(Permits):
         find_version: FindVersion,
         find_encryption: FindEncryption | None,
         record: RequestRecord,
+        refresh: Refresh | None = None,
     ) -> None:
-        super().__init__(asked, find_version, find_encryption)
+        super().__init__(asked, find_version, find_encryption, refresh)
         self._record = record
         self._is_authorized = False
 

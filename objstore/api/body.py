@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequen
 from concurrent.futures import Executor
 from typing import Any, Final, Protocol
 
-from objstore.api.spool import Spool, SpoolFile
 from objstore.model.checksum import Checksum, ChecksumAlgorithm
 from objstore.model.digests import DigestSet, encode_digest
 from objstore.model.errors import (
@@ -50,11 +49,6 @@ _CRUMB_BYTES: Final = 4 * KIB
 """Pieces below this size are copied together: kept as they come, each costs an object, and a client that sends chunks of
 one byte would fill the memory with two hundred times what it sends."""
 
-_FRAMING_PART: Final = 50
-"""Signed chunks of 8 KiB add less than this part of the payload."""
-_LOOKAHEAD_BYTES: Final = 1024 * KIB
-"""Encryption reads this far ahead."""
-
 
 class ChunkDecoder(Protocol):
     """An incremental decoder that removes the framing from a body (`objstore.s3.bodies`)."""
@@ -72,8 +66,8 @@ class RequestBody:
     """A body that is read once, front to back."""
 
     __slots__ = (
-        "_algorithms", "_crumbs", "_decoder", "_digests", "_expected", "_is_ended", "_is_received", "_payload_sha256",
-        "_pieces", "_pool", "_receive", "_result", "_running", "_size", "_size_bytes_max", "_spool", "_waiting_bytes",
+        "_algorithms", "_crumbs", "_decoder", "_digests", "_expected", "_is_ended", "_payload_sha256",
+        "_pieces", "_pool", "_receive", "_result", "_running", "_size", "_size_bytes_max", "_waiting_bytes",
         "wire_bytes",
     )  # fmt: skip
 
@@ -102,8 +96,7 @@ class RequestBody:
         self._size = 0
         self.wire_bytes = 0
         """Bytes received so far, framing included."""
-        self._is_ended = self._is_received = False
-        self._spool: Spool | None = None
+        self._is_ended = False
         self._digests: DigestSet | None = None
         self._running: RunningDigests | None = None
         self._result: BodyDigests | None = None
@@ -193,27 +186,15 @@ class RequestBody:
         self._result = BodyDigests(self._size, digests.md5_digest(), values)
         return self._result
 
-    async def prefetch(self, spools: SpoolFile, size: int) -> bool:
-        """Wait until about `size` more bytes have arrived, and keep them in a temporary file. Return False if that fails."""
-        await self.release_buffers()  # They keep the previous block in memory.
-        if self._spool is None:
-            self._spool = Spool(spools)
-        wanted = size + size // _FRAMING_PART + _LOOKAHEAD_BYTES
-        while len(self._spool) < wanted and not self._is_received:
-            if not await self._spool.append(await self._next_bytes()):
-                return False
-        return True
-
     async def _pump(self) -> None:
         """Decode the next bytes of the body."""
-        data = await (self._spool.take() if self._spool else self._next_bytes())
+        data = await self._next_bytes()
         if data:
             if self._decoder is None:
                 self._take(data)
             else:
                 for piece in self._decoder.feed(data):
                     self._take(piece)
-        self._is_ended = self._is_received and not self._spool
 
     async def _next_bytes(self) -> bytes:
         """Take one message from the server, which also ends the wait for a client that is silent."""
@@ -221,16 +202,16 @@ class RequestBody:
         if message["type"] == "http.disconnect":
             raise _ENDS.get(message.get("cause", ""), ClientDisconnected)
         data: bytes = message.get("body", b"")
-        self._is_received = not message.get("more_body", False)
+        self._is_ended = not message.get("more_body", False)
         if data:
             self.wire_bytes += len(data)
             ticket = CURRENT.get()
             ticket.count(len(data))
             if ticket.account is not None and ticket.account.is_limited:
-                await ticket.obey(0, len(data))
+                await ticket.throttle(0, len(data))
             if not ticket.step_s or self.wire_bytes > SMALL_BYTES_MAX:
                 cost_s = len(data) * RECEIVED_BYTE_S
-                await ticket.turn(max(cost_s, REQUEST_S) if self._is_received else cost_s)
+                await ticket.turn(max(cost_s, REQUEST_S) if self._is_ended else cost_s)
         return data
 
     def _take(self, piece: Buffer) -> None:

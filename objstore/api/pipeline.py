@@ -1,11 +1,12 @@
 """The S3 request pipeline: the same steps in the same order for every request, from the ASGI scope to the response.
 
     request id -> parse target -> resolve operation -> authenticate -> find bucket -> wait for a turn -> authorize
-    -> read and decode -> service -> encode -> send
+    -> wait for rate limits and memory -> read and decode -> service -> encode -> send
 
 The operation is resolved before authentication, because its row in the operations table says how to read the body, and so that
 denied requests are counted under their operation. Authorization is a pipeline step driven by a mandatory column of that table, so
 a handler cannot forget it. The body is not read until every check that does not need it has passed (s3 rule 1.6.1).
+A request has one `Permits`. After a long wait, it gets the current keys and policies, and decides again.
 
 `Pipeline.__call__` catches every error. Once the response head is sent, a failure can only close the connection.
 """
@@ -31,7 +32,6 @@ from objstore.api.form import FormUpload
 from objstore.api.request_input import InputReader
 from objstore.api.respond import Send, StreamAborted
 from objstore.api.responder import AuthorizedEvents, Responder
-from objstore.api.spool import SpoolFile
 from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
@@ -75,7 +75,7 @@ from objstore.s3.signature import (
 )
 from objstore.s3.snapshots import SNAPSHOT_HEADERS, snapshot_to_read, with_snapshot_headers
 from objstore.s3.target import parse_target
-from objstore.scheduling.ticket import CURRENT, Scheduler
+from objstore.scheduling.ticket import Scheduler
 from objstore.service.identities import NOBODY
 from objstore.service.notifications import EventStream
 from objstore.service.permits import FindEncryption, FindVersion, Permits
@@ -129,7 +129,6 @@ class Pipeline:
         hash_pool: Executor,
         host_id: bytes,
         scheduler: Scheduler,
-        spools: SpoolFile,
         public_url: str = "",
     ) -> None:
         self.ensure_current = ensure_current
@@ -156,9 +155,7 @@ class Pipeline:
         self._read_strips_slashes = edge.read_strips_slashes
         self._strips_slashes: bool | None = None
         """None until the first request has read it."""
-        self._input = InputReader(
-            hash_pool, spools, allows_sse_c_over_http=edge.allows_sse_c_over_http
-        )
+        self._input = InputReader(hash_pool, allows_sse_c_over_http=edge.allows_sse_c_over_http)
         self.responder = Responder(edge, host_id)
         self.host_id = self.responder.host_id
         self.envelope = self.responder.envelope
@@ -288,40 +285,38 @@ class Pipeline:
         bucket = await self._bucket(exchange, request, operation)
         name = "" if bucket is None else bucket.name
         tenant = tenant_of(caller, name)
-        if (wait := self._admission.begin(exchange, tenant, name)) and await wait:
-            return await self._run_again(exchange, request, operation, proof)
         handler = self._handlers.get(operation.handler or "")
         if exchange.names_snapshot or caller.pin is not None:
             bucket = bucket and _as_seen(exchange, request, bucket, caller, proof)
             handler = handler and only_pinned(handler, operation, caller)
         exchange.request = request = self._in_bucket(request, operation, bucket)
         context = self._context(exchange, request, operation, caller, bucket, proof, now)
-        permits = self._permits(exchange, context)
-        if handler and is_filtered_listing(context, is_enabled=self._lists_accessible_buckets):
-            handler = partial(list_accessible, handler, context)  # authorizes each bucket
-        else:
-            await permits.to_begin()
+        permits = self._permits(exchange, context, proof)
+        if (wait := self._admission.begin(exchange, tenant, name)) and await wait:
+            await permits.refresh()
+        is_filtered = await self._authorize(permits)
         exchange.region = bucket.region if operation.names_region and bucket else exchange.region
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
         refuse_headers(request)
-        if (wait := self._admission.obey_limits(exchange, tenant, name)) and await wait:
-            return await self._run_again(exchange, request, operation, proof)
-        CURRENT.get().recheck = partial(self._recheck, context, proof, exchange.scope.get(CALLER))
+        if (wait := self._admission.admit(exchange, tenant, name)) and await wait:
+            await permits.refresh()
+            is_filtered = await self._authorize(permits)
+        if is_filtered:
+            handler = partial(list_accessible, handler, permits.context)
         typed = await self._input.read(exchange, request, operation, proof)
         await permits.to_go_on(typed)
-        call = self._call(exchange, request, context, permits)
+        call = self._call(exchange, request, permits)
         try:
             exchange.output = output = await handler(call, typed)
         except (NoSuchKey, NoSuchVersion):
-            if other := self._dialect.with_other_source(request):
-                return await self._run_again(exchange, other, operation, proof)
             if not operation.reveals_missing_keys and (denial := permits.listing_denial()):
                 raise AccessDenied from denial
             raise
+        if operation.of_source is not None:  # The logs name the source that was found.
+            exchange.context, exchange.request = permits.context, permits.context.request
         if type(output) is EventStream:
-            authorize = partial(self._authorize_again, context, proof)
-            exchange.output = AuthorizedEvents(output, authorize)
+            exchange.output = AuthorizedEvents(output, partial(self._renew_events, call))
         is_plain_upload = operation.body is _STREAM and not call.bucket.configurations
         return (
             []
@@ -329,14 +324,16 @@ class Pipeline:
             else await self._extra_headers(operation.name, call, typed, output)
         )
 
-    def _call(
-        self,
-        exchange: Exchange,
-        request: S3Request,
-        context: AuthorizationContext,
-        permits: Permits,
-    ) -> Call:
+    async def _authorize(self, permits: Permits) -> bool:
+        """Raise the reason for a denial. Return True for a ListBuckets that must authorize each bucket instead."""
+        if is_filtered_listing(permits.context, is_enabled=self._lists_accessible_buckets):
+            return True
+        await permits.to_begin()
+        return False
+
+    def _call(self, exchange: Exchange, request: S3Request, permits: Permits) -> Call:
         """Describe an authorized request to its handler."""
+        context = permits.context
         operation, bucket = context.operation, context.bucket
         return Call(
             identity=context.caller.identity,
@@ -365,45 +362,28 @@ class Pipeline:
             request = without_canned_acl(request, operation.name, bucket)
         return self._dialect.in_bucket(request, operation, bucket)
 
-    async def _run_again(
-        self,
-        exchange: Exchange,
-        request: S3Request,
-        operation: Operation,
-        proof: Authenticated | Anonymous,
-    ) -> HeaderPairs:
-        """Start over after a long wait, during which the key may have been revoked or a policy changed."""
-        await self.ensure_current()
-        now = self._clock.now()
-        caller = exchange.scope.get(CALLER) or self._current_caller(proof, now)
-        return await self._run(exchange, request, operation, caller, proof, now)
-
-    async def _recheck(
-        self, context: AuthorizationContext, proof: Authenticated | Anonymous, known: Caller | None
-    ) -> BucketRecord | None:
-        """Authorize a request again with the current keys and policies, and return its current bucket record."""
+    async def _refreshed(
+        self, proof: Authenticated | Anonymous, known: Caller | None, context: AuthorizationContext
+    ) -> AuthorizationContext:
         await self.ensure_current()
         now, bucket = self._clock.now(), context.bucket
         if bucket is not None:
-            if (current := await self._registry.find(bucket.name)) is None:
-                raise AccessDenied
+            current = await self._registry.find(bucket.name)
+            if current is None or current.bucket_id != bucket.bucket_id:
+                raise NoSuchBucket(bucket_name=bucket.name)
             bucket = msgspec.structs.replace(current, snapshot=bucket.snapshot)
-        caller = known or self._current_caller(proof, now)
-        context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)
-        await Permits(context, self._find_version, self._find_encryption).to_begin()
-        return bucket
-
-    def _current_caller(self, proof: Authenticated | Anonymous, now: Instant) -> Caller:
         if isinstance(proof, Authenticated) and not self._identities.secret_of(proof.access_key):
             raise AccessDenied
-        return self.caller_of(proof, now)
+        caller = known or self.caller_of(proof, now)
+        return msgspec.structs.replace(
+            context, caller=caller, bucket=bucket, now=now, encryption=None
+        )
 
-    async def _authorize_again(
-        self, context: AuthorizationContext, proof: Authenticated | Anonymous
-    ) -> BucketRecord:
+    async def _renew_events(self, call: Call) -> BucketRecord:
         """Return the current bucket record if an event stream may go on. A console session cannot be checked again."""
-        bucket = await self._recheck(context, proof, None)
-        if self.is_draining or bucket is None:
+        await call.permission.renew()
+        bucket = call.permission.context.bucket
+        if self.is_draining or call.is_from_console or bucket is None:
             raise AccessDenied
         return bucket
 
@@ -444,14 +424,17 @@ class Pipeline:
             exchange.region = self._region
         return request, operation
 
-    def _permits(self, exchange: Exchange, context: AuthorizationContext) -> Permits:
+    def _permits(
+        self, exchange: Exchange, context: AuthorizationContext, proof: Authenticated | Anonymous
+    ) -> Permits:
         exchange.context, bucket = context, context.bucket
         if bucket is not None and context.operation.of_source is None:
             exchange.may_be_logged = is_logged(bucket) if bucket.configurations else False
+        refresh = partial(self._refreshed, proof, exchange.scope.get(CALLER))
         if exchange.record is None:
-            return Permits(context, self._find_version, self._find_encryption)
+            return Permits(context, self._find_version, self._find_encryption, refresh)
         exchange.audited = AuditedPermits(
-            context, self._find_version, self._find_encryption, exchange.record
+            context, self._find_version, self._find_encryption, exchange.record, refresh
         )
         return exchange.audited
 

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import Executor
-from functools import partial
 from typing import Any, Final
 
-from objstore.api.admission import body_memory, is_long
+from objstore.api.admission import UNCOUNTED_BYTES_MAX
 from objstore.api.body import RequestBody
 from objstore.api.customer_keys import check_customer_key_transport
 from objstore.api.exchange import Exchange
-from objstore.api.spool import SpoolFile
 from objstore.model.errors import (
     MaxMessageLengthExceeded,
     MissingRequestBody,
@@ -57,10 +55,7 @@ _SIGNED_HEX: Final = PayloadMode.SIGNED_HEX
 class InputReader:
     """Handles the three kinds of body in the operations table: none, a document and a stream."""
 
-    def __init__(
-        self, hash_pool: Executor, spools: SpoolFile, *, allows_sse_c_over_http: bool
-    ) -> None:
-        self._spools = spools
+    def __init__(self, hash_pool: Executor, *, allows_sse_c_over_http: bool) -> None:
         self._hash_pool = hash_pool
         self._allows_sse_c_over_http = allows_sse_c_over_http
 
@@ -78,17 +73,13 @@ class InputReader:
             if request.method in {"PUT", "POST"}:
                 await self._expect_no_body(exchange, request)
             return operation.decode(request, None)  # type: ignore[misc]  # checked by the caller
-        ticket = CURRENT.get()
-        if size := body_memory(request, operation):
-            await ticket.reserve(size, is_long=is_long(request))
         if operation.body is _STREAM:
             if exchange.body is None:  # A form is open already.
                 exchange.body = self._open_body(exchange, request, proof, is_length_required=True)
-            if size:
-                ticket.prefetch = partial(exchange.body.prefetch, self._spools)
             return operation.decode(request, None)  # type: ignore[misc]  # likewise
         content = await self._document(exchange, request, operation, proof)
-        if size and content:
+        if len(content) > UNCOUNTED_BYTES_MAX:
+            ticket = CURRENT.get()
             await ticket.turn(len(content) * PARSED_BYTE_S)
             ticket.count_held(_DECODED_TIMES * len(content))
         if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:

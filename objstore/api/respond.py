@@ -83,10 +83,10 @@ async def _send_piece(send: Send, ticket: Ticket, piece: Buffer) -> None:
     account = ticket.account
     while account is not None and account.is_limited and len(piece) > account.piece_bytes:
         view, size = memoryview(piece), account.piece_bytes
-        await ticket.obey(0, size)
+        await ticket.throttle(0, size)
         ticket.count(size)
         await send({"type": "http.response.body", "body": view[:size], "more_body": True})
         piece = view[size:]
-    await ticket.obey(0, len(piece))
+    await ticket.throttle(0, len(piece))
     ticket.count(len(piece))
     await send({"type": "http.response.body", "body": piece, "more_body": True})

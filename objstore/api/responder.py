@@ -158,7 +158,7 @@ async def send_events(
     get the error. `keep_alive` is sent when there is no event, which also detects a client that has left.
     """
     await send({"type": "http.response.start", "status": 200, "headers": headers})
-    CURRENT.get().rest()
+    CURRENT.get().end_turn()
     sent, lines = 0, keep_alive
     with suppress(ObjstoreError):
         bucket = await authorize()

@@ -33,7 +33,7 @@ from objstore.threads import ThreadCall
 __all__ = ["WORKING_BYTES", "CompressingReader", "decompressed"]
 
 WORKING_BYTES: Final = 4 * FRAME_BYTES
-"""The memory that a stream needs in either direction."""
+"""The memory that decompression needs."""
 _BATCH_BYTES: Final = 4 * FRAME_BYTES
 _SPARE_BYTES: Final = 6 * _BATCH_BYTES
 """With this much more memory, an upload has two batches in flight instead of one frame."""
@@ -149,7 +149,6 @@ def _compress_batch(frames: Sequence[Buffer], chosen: Sequence[bool]) -> _Batch:
 async def decompressed(read: _Read, frames: FrameRange) -> AsyncGenerator[Buffer, None]:
     """Yield a range of a body. It reads the index, and then only the frames that the range touches. Raises `UnreadableData`."""
     ticket = CURRENT.get()
-    await ticket.reserve(WORKING_BYTES)
     tail = _joined([piece async for piece in read(frames.tail_start, frames.tail_bytes)])
     offset, length = frames.locate(tail)
     rest = tail[offset if frames.is_short else len(tail) :]
@@ -164,7 +163,8 @@ async def decompressed(read: _Read, frames: FrameRange) -> AsyncGenerator[Buffer
             if number % 2:
                 await asyncio.sleep(0)  # A fast client never suspends this task.
             await ticket.turn(FRAME_BYTES * DECOMPRESSED_BYTE_S)
-            yield frames.decode(number, _joined(found))
+            # A view of an incompressible frame would keep its whole piece in memory.
+            yield frames.decode(number, memoryview(b"".join(found)))
 
 
 def _joined(pieces: Sequence[Buffer]) -> memoryview:

@@ -39,11 +39,17 @@ class EncryptingReader:
     """The ciphertext of a body. It reads one batch ahead, because only the end of the body identifies the final chunk."""
 
     def __init__(
-        self, read: Callable[[int], Awaitable[Buffer]], size: int | None, cipher: ChunkCipher
+        self,
+        read: Callable[[int], Awaitable[Buffer]],
+        size: int | None,
+        cipher: ChunkCipher,
+        *,
+        is_batched: bool = True,
     ) -> None:
         """`read(n)` returns n bytes of plaintext, or fewer at the end. `size` is the announced size of the plaintext."""
         self.size = None if size is None else stored_size(size)
         self._read = read
+        self._batch_bytes = _BATCH_BYTES if is_batched else CHUNK_BYTES
         self._cipher = cipher
         self._batch = _EMPTY
         self._next_batch: Buffer | None = None
@@ -76,8 +82,9 @@ class EncryptingReader:
         return filled
 
     async def _advance(self) -> None:
-        batch = await self._read(_BATCH_BYTES) if self._next_batch is None else self._next_batch
-        self._next_batch = await self._read(_BATCH_BYTES) if len(batch) == _BATCH_BYTES else b""
+        size = self._batch_bytes
+        batch = await self._read(size) if self._next_batch is None else self._next_batch
+        self._next_batch = await self._read(size) if len(batch) == size else b""
         self._batch = memoryview(batch)
 
     def _encrypt(self, chunk: memoryview, target: memoryview) -> None:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
-from typing import Protocol
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Protocol, TypeAlias
 
 from objstore.storage import BUFFERS, Buffer
 
-__all__ = ["BodyReader", "PieceReader", "pieces_of", "with_head"]
+__all__ = ["BodyReader", "PieceReader", "Prefetch", "pieces_of", "with_head"]
+
+Prefetch: TypeAlias = Callable[[int], Awaitable[bool]]
+"""Waits until so many more bytes of a body have arrived, outside memory. Returns whether it could keep them."""
 
 
 class BodyReader(Protocol):

@@ -23,7 +23,7 @@ from objstore.model.objects import Extent, Misplaced
 from objstore.replication.background import Background
 from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN
 from objstore.replication.block_writer import BlockWriter, WriteTimes
-from objstore.replication.body_reader import BodyReader, PieceReader
+from objstore.replication.body_reader import BodyReader, PieceReader, Prefetch
 from objstore.replication.coding import encode, in_coding_thread
 from objstore.replication.domains import is_safe
 from objstore.replication.fallback import Fallbacks
@@ -38,6 +38,7 @@ from objstore.replication.locations import (
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.replication.upload import CopySource, Upload
 from objstore.scheduling.costs import SMALL_BYTES_MAX, WRITTEN_BYTE_S
+from objstore.scheduling.memory import Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
@@ -84,13 +85,17 @@ class ExtentWriter:
         self.uploads_count = 0
 
     async def write(
-        self, blanks: Sequence[Extent], source: BodyReader, copy_of: CopySource | None
+        self,
+        blanks: Sequence[Extent],
+        source: BodyReader,
+        copy_of: CopySource | None,
+        prefetch: Prefetch | None,
     ) -> Extent:
         """Store a body. `blanks` are empty extents with the schemes to try, in order, until one finds enough drives."""
         upload = Upload(blanks[0], copy_of, len(blanks) - 1)
         self.uploads_count += 1
         try:
-            await self._write_blocks(upload, source)
+            await self._write_blocks(upload, source, prefetch)
             upload.misplaced = _with_replaced(upload, self._homes, self._drives)
         except BaseException as error:
             if not self._may_fall_back(upload, error):
@@ -103,7 +108,9 @@ class ExtentWriter:
         try:
             async with aclosing(self._bytes_so_far(upload)) as pieces:
                 again = PieceReader(source.size, pieces, None if upload.is_read else source)
-                return await self.write(blanks[1:], again, copy_of)
+                return await self.write(
+                    blanks[1:], again, copy_of, None if upload.is_read else prefetch
+                )
         finally:
             self._background.start(partial(self._remove_upload, upload))
 
@@ -125,36 +132,47 @@ class ExtentWriter:
             yield data
         yield upload.next_block
 
-    async def _write_blocks(self, upload: Upload, source: BodyReader) -> None:
+    async def _write_blocks(
+        self, upload: Upload, source: BodyReader, prefetch: Prefetch | None
+    ) -> None:
         """Write the blocks while reading one ahead. If there are few uploads, several blocks are in flight.
 
         Blocks are written by background tasks, so that a cancelled upload can wait for them before it removes its shards.
         """
         upload.is_read = source.size == 0
         while not upload.is_read:
-            await self._take_block(upload, source)
+            await self._take_block(upload, source, prefetch)
         await upload.settle()
 
-    async def _take_block(self, upload: Upload, source: BodyReader) -> None:
-        """Reserve the memory of the next block, read the block, and start to write it."""
+    async def _take_block(
+        self, upload: Upload, source: BodyReader, prefetch: Prefetch | None
+    ) -> None:
+        """Reserve the memory of the next block, read the block, and start to write it.
+
+        Without spare memory, the client has to send the block first. So slow uploads cannot occupy the budget.
+        """
         ticket, scheme, block_bytes = CURRENT.get(), upload.blank.scheme, upload.blank.block_size
         left = block_bytes if source.size is None else source.size - upload.size
-        wanted, hold = min(left, block_bytes), ticket.spare()
+        wanted, hold = min(left, block_bytes), ticket.hold(Use.SPARE)
         upload.is_reading = True
         upload.forget_written()
         try:
-            if wanted > SMALL_BYTES_MAX:
-                with_parity = wanted * scheme.width // scheme.k if scheme.k > 1 else wanted
-                hold = await ticket.reserve_block(with_parity, wanted)
+            with_parity = wanted * scheme.width // scheme.k if scheme.k > 1 else wanted
+            if wanted > SMALL_BYTES_MAX and not (
+                prefetch and await ticket.take_spare(hold, with_parity)
+            ):
+                has_arrived = prefetch is None or await prefetch(wanted)
+                hold = ticket.hold(Use.SERVER if has_arrived else Use.CLIENT)
+                await ticket.take(hold, with_parity)
             buffer = BUFFERS.take(wanted)
             size = await source.read_into(buffer)
             upload.is_reading = False
             upload.is_read = size < wanted or size + upload.size == source.size
             data = upload.next_block = buffer[:size]
-            if size > SMALL_BYTES_MAX:
-                await ticket.turn(size * WRITTEN_BYTE_S)
             ahead = _AHEAD_BYTES_MAX // (block_bytes * self.uploads_count)
             await upload.settle(left=min(_BLOCKS_AHEAD_MAX, ahead))
+            if size > SMALL_BYTES_MAX:
+                await ticket.turn(size * WRITTEN_BYTE_S)
             upload.next_block = b""
             if size:
                 upload.lives.append(lives_of(self._drives))
@@ -165,9 +183,9 @@ class ExtentWriter:
                 if hold.size:
                     pending.when_done(hold.release)
                     pending.when_done(upload.forget_written)
-                    hold = ticket.spare()
-                if ticket.lane.is_held_back:
-                    await upload.settle()  # within the turn, so that the window bounds the writes
+                    hold = ticket.hold(Use.SPARE)
+                if not upload.is_read:  # The turn of the last block also covers the commit.
+                    pending.when_done(ticket.detach_turn())
         finally:
             upload.is_reading = False
             hold.release()

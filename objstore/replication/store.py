@@ -31,7 +31,7 @@ from objstore.model.objects import MARK, REDUCED_MARK, Extent, Misplaced, Scheme
 from objstore.replication.background import Background, Pending
 from objstore.replication.block_reader import BlockReader, LossReport
 from objstore.replication.block_writer import WriteTimes
-from objstore.replication.body_reader import BodyReader, with_head
+from objstore.replication.body_reader import BodyReader, Prefetch, with_head
 from objstore.replication.coding import (
     block_size_for,
     has_code,
@@ -65,7 +65,7 @@ from objstore.replication.scheme import (
 )
 from objstore.replication.upload import CopySource
 from objstore.scheduling.costs import READ_BYTE_S
-from objstore.scheduling.memory import Hold
+from objstore.scheduling.memory import Hold, Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
 from objstore.storage.aligned import ALIGNMENT_BYTES
@@ -190,7 +190,7 @@ class DataStore:
         block_bytes = block_size_for(scheme, self._block_bytes, size)
         return Extent(data_id, part, 0, block_bytes, scheme, self._homes.version)
 
-    async def write(
+    async def write(  # noqa: PLR0913 - its options
         self,
         data_id: DataId,
         part: int,
@@ -199,6 +199,7 @@ class DataStore:
         is_reduced: bool = False,
         copy_of: CopySource | None = None,
         may_fall_back: bool = True,
+        prefetch: Prefetch | None = None,
     ) -> Extent:
         """Store a body durably and return its extent. If too few nodes are available, it gets a fallback scheme and a mark.
 
@@ -214,7 +215,7 @@ class DataStore:
             self.blank(attempt_id(data_id, n), part, one, source.size)
             for n, one in enumerate(usable)
         ]
-        extent = await self._writer.write(blanks, source, copy_of)
+        extent = await self._writer.write(blanks, source, copy_of, prefetch)
         if extent.scheme == schemes[0]:
             return self.marked(extent) if extent.misplaced else extent
         if not (self._homes.schemes.falls_back or (self._has_marks and await self._has_marks())):
@@ -241,10 +242,9 @@ class DataStore:
         await self._homes.catch_up(extent.ring_version)
         reader, ticket = self._reader(extent), CURRENT.get()
         stop = start + length
-        await ticket.reserve(DOWNLOAD_BYTES)
         ahead: Pending[list[Buffer]] | None = None
         ready: deque[Buffer] = deque()
-        spare = ticket.spare()
+        spare = ticket.hold(Use.SPARE)
         last = held = 0  # the bytes of the latest read, and of those that the client has yet to get
         self._downloads_count += 1
         try:
@@ -383,7 +383,13 @@ class DataStore:
             lost_drives=tuple(lost_drives),
             distance=None if self._ways is None else self._ways.distance,
         )
-        return await repair.run(frozenset(expected), is_migration=is_migration)
+        ticket, scheme = CURRENT.get(), extent.scheme
+        hold = ticket.hold(Use.SERVER)
+        try:
+            await ticket.take(hold, min(extent.size, extent.block_size) * scheme.width // scheme.k)
+            return await repair.run(frozenset(expected), is_migration=is_migration)
+        finally:
+            hold.release()
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
         """Compare an extent's placement with the newest ring. On a single node, only a drain makes lost shards count."""

@@ -6,6 +6,8 @@ import re
 from typing import Final
 from urllib.parse import unquote_plus
 
+from msgspec.structs import replace
+
 from objstore.model.errors import BadRequestError, InvalidArgument, KeyTooLong
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
@@ -14,7 +16,7 @@ from objstore.s3.arguments import invalid_argument, parse_version_id
 from objstore.s3.conditional import parse_write_conditions
 from objstore.s3.encryption import source_customer_key
 from objstore.s3.inputs import CopySource
-from objstore.s3.request import Headers
+from objstore.s3.request import Headers, S3Request
 
 __all__ = [
     "SNAPSHOT_VERSION",
@@ -23,6 +25,7 @@ __all__ = [
     "parse_source",
     "parse_source_range",
     "selected_snapshot",
+    "with_literal_plus",
 ]
 
 SNAPSHOT_VERSION: Final = "x-tigris-snapshot-version"
@@ -41,6 +44,12 @@ def copy_source(headers: Headers) -> CopySource:
     snapshot = selected_snapshot(headers.get(SNAPSHOT_VERSION))
     customer_key = source_customer_key(headers)
     return CopySource(bucket, key, version_id, conditions, owner, customer_key, snapshot)
+
+
+def with_literal_plus(request: S3Request) -> S3Request:
+    """Return a copy request in whose source `+` is a plus sign."""
+    source = request.headers.get(_HEADER, "").replace("+", "%2B")
+    return replace(request, headers={**request.headers, _HEADER: source})
 
 
 def selected_snapshot(text: str | None) -> int:

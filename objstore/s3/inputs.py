@@ -260,6 +260,8 @@ class CopySource(msgspec.Struct, frozen=True, gc=False):
     expected_owner: str | None = None
     customer_key: CustomerKey | None = None
     snapshot: int = 0
+    has_ambiguous_plus: bool = False
+    """Whether the header has a `+` that is a plus sign if `key`, in which it is a space, does not exist."""
 
 
 class CopyDestination(msgspec.Struct, frozen=True, gc=False):

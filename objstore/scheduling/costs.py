@@ -11,7 +11,6 @@ __all__ = [
     "DECOMPRESSED_BYTE_S",
     "KEYS_PER_REQUEST",
     "KEY_S",
-    "LONG_BYTES_MIN",
     "PARSED_BYTE_S",
     "READ_BYTE_S",
     "RECEIVED_BYTE_S",
@@ -43,7 +42,5 @@ KEYS_PER_REQUEST: Final = 10
 
 SMALL_BYTES_MAX: Final = 128 * KIB
 """A request with a longer body is large from its start."""
-LONG_BYTES_MIN: Final = 4 * MIB
-"""A transfer of this size is long."""
 SMALL_S_MAX: Final = 1.5e-3
 """A request also becomes large when it has cost this much."""

@@ -1,44 +1,40 @@
-"""The memory that the requests of one process may hold, reserved before it is allocated.
+"""The memory budget of one process, for transfers, jobs and connections. Memory is reserved before it is allocated.
 
-Memory cannot be taken back from a slow client. So each kind of use stops at its own ceiling, and leaves room for the next:
+Each kind of use stops at its own ceiling, and leaves room for the next:
 
     SPARE    read-ahead, large pieces, and blocks that a client has yet to send. A request can do without them.
-    CLIENT   the least that a transfer holds at its client's pace
+    CLIENT   the least that an upload or a connection holds at its client's pace
+    READ     the least that a download needs. A paused download gives it back on demand, with its spare memory.
     SERVER   blocks whose bytes have arrived, which the drives free again
 
-Below the first two ceilings, an owner gets at most three times what is still free. So a tenant never takes the last byte.
-A request waits only for its first hold and for blocks. Blocks have their own share, and are freed without further waits.
+Below the first three ceilings, an owner gets at most three times what is still free. So a tenant never takes the last byte.
 """
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import deque
-from collections.abc import Hashable
-from enum import Enum
+from collections.abc import Callable, Hashable
+from contextvars import ContextVar
+from enum import IntEnum
 from typing import Final, TypeAlias
 
-__all__ = ["Hold", "MemoryBudget", "Use"]
+__all__ = ["BUDGET", "Hold", "MemoryBudget", "Use"]
 
+
+class Use(IntEnum):
+    """A kind of use."""
+
+    SPARE, CLIENT, READ, SERVER = range(4)
+
+
+_SPARE_CEILING: Final = 0.3
+_CLIENT_CEILING: Final = 0.75
+_FIRST_CEILING: Final = 0.9
+"""For an owner that holds nothing, because many owners together come close to the usual ceiling."""
 _OWNER_TIMES_FREE: Final = 3
-_HOLDS_MIN: Final = 4
-"""One hold counts for at most this part of a ceiling, so that it can be granted in the smallest budget."""
-
-
-class Use(Enum):
-    """A kind of use, with its ceiling as a share of the budget."""
-
-    SPARE = 0.4
-    CLIENT = 0.75
-    SERVER = 1.0
-
-
-_Key: TypeAlias = tuple[Hashable, float]
-"""An owner and a ceiling."""
-_ALL: Final = Use.SERVER.value
-_CLIENT: Final = Use.CLIENT.value
-_FIRST_HOLD: Final = 0.9
-"""The ceiling for an owner that holds nothing, because many owners together come close to the usual one."""
+_Key: TypeAlias = tuple[Hashable, Use]
 
 
 class Hold:
@@ -65,7 +61,7 @@ class Hold:
 
     def room(self) -> int:
         """Return the size to which the hold can grow while it leaves most of the free memory to others."""
-        return (self.size + max(0, self._budget.free(self._key))) // _HOLDS_MIN
+        return (self.size + max(0, self._budget.free(self._key))) // (_OWNER_TIMES_FREE + 1)
 
     async def take(self, size: int) -> None:
         """Wait until an empty hold has grown to `size`. The caller must release it even if the wait is cancelled."""
@@ -78,35 +74,49 @@ class Hold:
 class MemoryBudget:
     """Counts reserved bytes by owner, and queues the requests that do not fit."""
 
-    def __init__(self, total_bytes: int) -> None:
+    def __init__(self, total_bytes: int = sys.maxsize) -> None:
         self.total_bytes = total_bytes
         self.used_bytes = 0
-        self._server_bytes = 0
+        self._by_use = [0] * len(Use)
         self._held: dict[_Key, int] = {}
         self._waiting: dict[_Key, deque[tuple[asyncio.Future[None], Hold, int]]] = {}
+        self._paused: dict[Callable[[], None], None] = {}
         self._is_grant_due = False
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether nearly all memory is held at the pace of clients."""
+        return sum(self._by_use[: Use.READ]) > _FIRST_CEILING * self.total_bytes
 
     def hold(self, owner: Hashable, use: Use) -> Hold:
         """Return an empty hold."""
-        return Hold(self, (owner, use.value))
+        return Hold(self, (owner, use))
+
+    def pause(self, reclaim: Callable[[], None]) -> None:
+        """Until `resume`, call `reclaim` once if others need memory. The longest pause goes first."""
+        self._paused[reclaim] = None
+        if self._waiting:
+            self._grant_soon()
+
+    def resume(self, reclaim: Callable[[], None]) -> None:
+        self._paused.pop(reclaim, None)
 
     def free(self, key: _Key) -> int:
-        ceiling, held = key[1], self._held.get(key, 0)
-        if ceiling == _CLIENT and not held:
-            ceiling = _FIRST_HOLD
-        free = int(self.total_bytes * ceiling) - self.used_bytes
-        return free if ceiling == _ALL else free - held // _OWNER_TIMES_FREE
+        use, held = key[1], self._held.get(key, 0)
+        if use is Use.SERVER:
+            return self.total_bytes - self.used_bytes
+        ceiling = (_CLIENT_CEILING if held else _FIRST_CEILING) if use else _SPARE_CEILING
+        return int(self.total_bytes * ceiling) - self.used_bytes - held // _OWNER_TIMES_FREE
 
     def fits(self, key: _Key, size: int) -> bool:
         return key not in self._waiting and size <= self.free(key)
 
     def add(self, key: _Key, change: int) -> None:
         self.used_bytes += change
-        if key[1] == _ALL:
-            self._server_bytes += change
+        self._by_use[key[1]] += change
         if held := self._held.pop(key, 0) + change:
             self._held[key] = held
-        if change < 0 and self._waiting:
+        if (change < 0 and self._waiting) or (self._paused and self.used_bytes > self.total_bytes):
             self._grant_soon()
 
     def enqueue(self, key: _Key, hold: Hold, size: int) -> asyncio.Future[None]:
@@ -117,9 +127,10 @@ class MemoryBudget:
         return granted
 
     def _may_grant(self, key: _Key, size: int) -> bool:
-        if key[1] == _ALL and not self._server_bytes:
-            return True  # Otherwise a block could wait forever for the holds of uploads that wait for blocks.
-        return min(size, self.total_bytes * key[1] / _HOLDS_MIN) <= self.free(key)
+        if key[1] >= Use.READ and not self._by_use[key[1]]:
+            return True  # The transfers that fill the budget may need this hold to finish.
+        # A hold counts only up to a size that the smallest budget can grant.
+        return min(size, self.total_bytes * _SPARE_CEILING) <= self.free(key)
 
     def _grant_soon(self) -> None:
         if not self._is_grant_due:
@@ -128,7 +139,7 @@ class MemoryBudget:
 
     def _grant(self) -> None:
         """Serve the owners that hold the least first."""
-        self._is_grant_due = False
+        self._is_grant_due, is_short = False, self.used_bytes > self.total_bytes
         for key in sorted(self._waiting, key=lambda key: (-key[1], self._held.get(key, 0))):
             queue = self._waiting[key]
             while queue and queue[0][0].done():
@@ -137,5 +148,15 @@ class MemoryBudget:
                 granted, hold, size = queue.popleft()
                 hold.resize(size)
                 granted.set_result(None)
+            elif queue:
+                is_short = True
             if not queue:
                 del self._waiting[key]
+        if is_short and self._paused:
+            self.resume(reclaim := next(iter(self._paused)))
+            reclaim()
+            self._grant_soon()
+
+
+BUDGET: Final = ContextVar("budget", default=MemoryBudget())  # noqa: B039 - shared on purpose
+"""The budget of this process. A server sets it before it starts any task. Other programs have no limit."""

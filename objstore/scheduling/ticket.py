@@ -1,6 +1,6 @@
 """`Ticket`, through which the code of a request asks for turns and memory, and `Scheduler`, which issues the tickets.
 
-The ticket of the running request is in `CURRENT`. Jobs get one that never waits for a turn.
+The ticket of the running request is in `CURRENT`. Jobs get one that waits for memory, but never for a turn.
 """
 
 from __future__ import annotations
@@ -9,168 +9,167 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from time import monotonic
 from typing import Final
 
 from objstore.model.errors import SlowDown
-from objstore.model.limits import KIB, MIB
 from objstore.scheduling.accounts import Account, Accounts
-from objstore.scheduling.costs import SMALL_S_MAX
-from objstore.scheduling.memory import Hold, MemoryBudget, Use
-from objstore.scheduling.turns import PATIENCE_S, WAIT_S_MAX, Client, Lane, Request, Turns
+from objstore.scheduling.costs import SMALL_BYTES_MAX, SMALL_S_MAX
+from objstore.scheduling.fair_queue import LONG_WAIT_S, WAIT_S_MAX, Client, FairQueue, Request
+from objstore.scheduling.memory import BUDGET, Hold, MemoryBudget, Use
 
-__all__ = ["CLIENT", "CURRENT", "STALE_S", "Scheduler", "Ticket"]
+__all__ = ["CLIENT", "CURRENT", "Scheduler", "Ticket"]
 
 CLIENT: Final = "objstore.client"
 """The key of the `Client` in an ASGI scope."""
-
-STALE_S: Final = 0.25
-"""After a longer wait, a request is authorized again before it begins."""
-_LONG_QUEUE_S: Final = 0.02
 _CROWD_REQUESTS: Final = 32
 """A lane with this many requests gets no more of a listener's last connections and buffers."""
-_SPARE_WAIT_S: Final = 0.25
-"""Fast clients return their blocks within this time. If none comes back, slow clients have them."""
-_STAGNANT_S: Final = 2.0
-_REPORTED_BYTES_MIN: Final = 32 * KIB
-_JOB_BYTES: Final = 256 * MIB
 
 
-class Scheduler(Turns):
+class Scheduler(FairQueue):
     """The turns, the memory and the accounts of one process."""
 
-    def __init__(self, memory_bytes: int = _JOB_BYTES) -> None:
+    def __init__(self, memory: MemoryBudget) -> None:
         super().__init__()
-        self.memory = MemoryBudget(memory_bytes)
+        self.memory = memory
         self.accounts = Accounts()
-        self.stagnant_until = 0.0
-        """Until then, uploads do not wait for spare memory."""
+        self.is_spooling = False
+        """Whether slow uploads have the spare memory, so that a wait for it is useless."""
 
 
 class Ticket(Request):
-    """One request of a tenant. It must be closed."""
+    """One request of a tenant. It must be closed.
+
+    The methods that wait before a request begins raise `SlowDown`. They return whether the wait was so long that the request
+    must repeat its authorization and its lookups.
+    """
 
     __slots__ = (
-        "_moved_bytes", "_needed", "_opened_at", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "prefetch",
-        "recheck", "waited_s",
+        "_moved_bytes", "_needed", "_opened_at", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "waited_s",
     )  # fmt: skip
 
-    def __init__(self, scheduler: Scheduler, lane: Lane, client: Client | None = None) -> None:
-        self.lane = lane
-        self.client = client
-        self.spent_s = self.step_at = self.step_s = self.waited_s = self._recorded_s = 0.0
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        tenant: str,
+        client: Client | None = None,
+        *,
+        is_large: bool = False,
+    ) -> None:
+        Request.__init__(self, scheduler.join(tenant, is_large=is_large), client)
+        self.waited_s = self._recorded_s = 0.0
         self._moved_bytes = 0
         self.is_open = True
         self.account: Account | None = None
         """Set when the request is authorized."""
-        self.prefetch: Callable[[int], Awaitable[bool]] | None = None
-        """Waits until so many more bytes of the request's body have arrived, outside memory. Returns whether it could."""
-        self.recheck: Callable[[], Awaitable[object]] | None = None
-        """Authorizes the request again."""
         self._scheduler = scheduler
         self._needed: Hold | None = None
         self._spare: Hold | None = None
         self._opened_at = monotonic()
-        lane.open_count += 1
 
     # --- turns
 
     def try_begin(self, cost_s: float) -> bool:
         """Take the first turn if it is free. Otherwise the caller awaits `begin`."""
-        if self.lane.open_count > _CROWD_REQUESTS and self._is_unwelcome():
-            return False
-        return self._scheduler.try_start(self, cost_s)
+        return not self._is_shed() and self._scheduler.try_start(self, cost_s)
 
-    async def begin(self, cost_s: float) -> None:
-        """Take a turn before the request has changed or sent anything. Raises `SlowDown`."""
-        if self.lane.open_count > _CROWD_REQUESTS and self._is_unwelcome():
+    async def begin(self, cost_s: float, memory_bytes: int = 0, *, is_large: bool = False) -> bool:
+        """Take a turn and reserve memory, before the request has changed or sent anything."""
+        since = monotonic()
+        if is_large and self.is_open:
+            self._enlarge()
+        if self._is_shed():
             raise SlowDown("the tenant has too many requests in flight")
         await self.turn(cost_s, may_reject=True)
+        await self.reserve(memory_bytes)
+        return monotonic() - since > LONG_WAIT_S
 
-    async def begin_large(
-        self, cost_s: float, memory_bytes: int = 0, *, is_long: bool = False
-    ) -> bool:
-        """Like `begin` and `reserve`, for a request that has turned out to be large.
-
-        Return whether that took so long that the request should repeat its lookups.
-        """
-        since = monotonic()
-        if self.is_open:
-            self._enlarge()
-            await self.begin(cost_s)
-        await self._recheck_after(since)
-        if memory_bytes:
-            await self.reserve(memory_bytes, is_long=is_long)
-        return monotonic() - since > STALE_S
-
-    async def _recheck_after(self, since: float) -> None:
-        if self.recheck is not None and monotonic() - since > STALE_S:
-            await self.recheck()
+    async def admit(self, requests: float, memory_bytes: int = 0) -> bool:
+        """Wait for the rate limits and for memory, before the request has changed or sent anything."""
+        since, step_s = monotonic(), self.step_s
+        await self.throttle(requests, may_reject=True)
+        await self._resume(step_s)
+        await self.reserve(memory_bytes)
+        return monotonic() - since > LONG_WAIT_S
 
     async def turn(self, cost_s: float, *, may_reject: bool = False) -> None:
         """End the request's step, and wait until its next one may start."""
-        if not self.is_open:
+        if not (self.is_open and cost_s):
             return
         if self.spent_s > SMALL_S_MAX and self.lane is self.lane.tenant.small:
             self._enlarge()
         if not self._scheduler.try_start(self, cost_s):
-            since = monotonic()
-            try:
-                await self._scheduler.wait(self, cost_s, may_reject=may_reject)
-            finally:
-                self.waited_s += monotonic() - since
+            await self._timed(self._scheduler.wait(self, cost_s, may_reject=may_reject))
 
-    def rest(self) -> None:
+    def end_turn(self) -> None:
         """End the request's step, because it now waits for something other than the server."""
+        self._scheduler.end(self)
+
+    def detach_turn(self) -> Callable[[], None]:
+        """Leave the step in service while the request goes on. Return the function that ends it."""
+        step = Request(self.lane)
         if self.step_s:
-            self._scheduler.end(self)
+            step.step_at, step.step_s, self.step_s = self.step_at, self.step_s, 0.0
+            self.lane.serving ^= {self, step}
+        return partial(self._scheduler.end, step)
 
     def charge(self, cost_s: float) -> None:
         """Correct the estimated cost of the step."""
         if self.is_open:
             self._scheduler.charge(self, cost_s)
+            self.lane.done_s += cost_s
 
-    @property
-    def is_shared(self) -> bool:
-        """Whether other requests need short steps from this one."""
-        return self._scheduler.is_shared
+    def batch_size(self, item_s: float, most: int) -> int:
+        """Return how many items of this cost one step should have."""
+        return max(1, int(min(most, self.lane.limit_s / item_s)))
 
-    @property
-    def has_large_ahead(self) -> bool:
-        """Whether a large request of this tenant would now wait long behind others."""
+    def would_wait_behind_others(self, cost_s: float) -> bool:
+        """Return whether a large step would wait behind steps of another size, and so of another kind."""
         queue = self.lane.tenant.large.queue
-        return bool(queue) and monotonic() - queue[0].since > _LONG_QUEUE_S
+        return bool(queue) and queue[0].cost_s != cost_s
 
     def is_abandoned(self) -> bool:
         client = self.client
-        return bool(client and monotonic() - self._opened_at > PATIENCE_S and client.has_left())
+        return bool(client and monotonic() - self._opened_at > LONG_WAIT_S and client.has_left())
 
-    def _is_unwelcome(self) -> bool:
-        return self.client is not None and self.client.give_way()
+    def _is_shed(self) -> bool:
+        is_crowd = self.lane.open_count > _CROWD_REQUESTS
+        return is_crowd and self.client is not None and self.client.shed_if_overloaded()
 
     def _enlarge(self) -> None:
-        self.rest()
+        self.end_turn()
         self.lane.open_count -= 1
         self.lane = self.lane.tenant.large
         self.lane.open_count += 1
 
-    # --- limits
+    async def _resume(self, step_s: float) -> None:
+        """Continue a step that a wait has ended."""
+        if not self.step_s:
+            self.charge(-step_s)
+            await self.turn(step_s)
 
-    async def obey(self, requests: float, size_bytes: int = 0, *, may_reject: bool = False) -> None:
-        """Wait, without a turn, until the rate limits of the tenant and the bucket allow more work."""
-        if self.account is None or not self.account.is_limited or not (requests or size_bytes):
-            return
-        self.rest()
+    async def _timed(self, wait: Awaitable[None]) -> None:
+        self.end_turn()
         since = monotonic()
         try:
-            await self.account.pace(requests, size_bytes, may_reject=may_reject)
+            await wait
         finally:
             self.waited_s += monotonic() - since
+
+    # --- limits
+
+    async def throttle(
+        self, requests: float, size_bytes: int = 0, *, may_reject: bool = False
+    ) -> None:
+        """Wait, without a turn, until the rate limits of the tenant and the bucket allow more work."""
+        if self.account is not None and self.account.is_limited and (requests or size_bytes):
+            await self._timed(self.account.pace(requests, size_bytes, may_reject=may_reject))
 
     def count(self, size_bytes: int) -> None:
         """Count transferred bytes. A long transfer shows in the account while it runs."""
         self._moved_bytes += size_bytes
-        if size_bytes > _REPORTED_BYTES_MIN or self._moved_bytes > size_bytes:
+        if size_bytes > SMALL_BYTES_MAX or self._moved_bytes > size_bytes:
             self.report()
 
     def report(self, requests: int = 0, shed: int = 0) -> None:
@@ -182,104 +181,67 @@ class Ticket(Request):
 
     # --- memory
 
-    async def reserve(self, size: int, *, is_long: bool = False) -> None:
-        """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`.
+    @property
+    def memory(self) -> MemoryBudget:
+        return self._scheduler.memory if self.is_open else BUDGET.get()
 
-        Long transfers wait apart from a tenant's other requests, because they keep their memory for minutes.
-        """
-        if not self.is_open:
+    def hold(self, use: Use) -> Hold:
+        """Return an empty hold. The caller releases it."""
+        return self.memory.hold(self.lane, use)
+
+    async def take(self, hold: Hold, size: int, *, may_reject: bool = True) -> None:
+        """Grow an empty hold, and wait if necessary. Raises `SlowDown`."""
+        if hold.try_resize(size):
             return
+        try:
+            async with asyncio.timeout(WAIT_S_MAX if self.is_open and may_reject else None):
+                await self._timed(hold.take(size))
+        except TimeoutError:
+            raise SlowDown("other requests use all of the memory") from None
+        if may_reject and self.is_abandoned():
+            raise SlowDown("the client closed the connection while the request waited")
+
+    async def take_spare(self, hold: Hold, size: int) -> bool:
+        """Grow an empty hold for a block that has yet to arrive, unless slow clients have the spare memory."""
+        if not (hold.try_resize(size) or self._scheduler.is_spooling):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LONG_WAIT_S):
+                    await hold.take(size)
+        self._scheduler.is_spooling = not hold.size
+        return bool(hold.size)
+
+    async def reserve(self, size: int) -> None:
+        """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`."""
         if self._needed is not None:
             self.count_held(size)
-            return
-        self._needed = hold = self._scheduler.memory.hold((self.lane, is_long), Use.CLIENT)
-        if not hold.try_resize(size):
-            step_s, since = self.step_s, monotonic()
-            await self._wait_for(hold, size)
-            if step_s:
-                await self.turn(step_s)
-                self.charge(-step_s)
-            await self._recheck_after(since)
+        elif size and self.is_open:
+            step_s, self._needed = self.step_s, self.hold(Use.CLIENT)
+            await self.take(self._needed, size)
+            await self._resume(step_s)
 
     def count_held(self, size: int) -> None:
         """Like `reserve`, for memory whose size was not known in advance. Later requests wait for any excess."""
         if self.is_open:
-            hold = self._needed or self._scheduler.memory.hold((self.lane, False), Use.CLIENT)
+            self._needed = hold = self._needed or self.hold(Use.CLIENT)
             hold.resize(max(size, hold.size))
-            self._needed = hold
 
     def try_reserve(self, size: int) -> bool:
         """Hold `size` more bytes until the request ends, if that much is spare."""
         if not self.is_open:
             return True
-        self._spare = hold = self._spare or self.spare()
+        self._spare = hold = self._spare or self.hold(Use.SPARE)
         return hold.try_resize(hold.size + size)
 
-    def spare(self) -> Hold:
-        """Return an empty hold for memory that the request can do without. The caller releases it."""
-        return self._scheduler.memory.hold(self.lane, Use.SPARE)
-
-    async def reserve_block(self, size: int, body_bytes: int) -> Hold:
-        """Reserve `size` bytes for a block of `body_bytes`, which the caller releases. Raises `SlowDown`.
-
-        If spare memory is short, the client has to send the block first. So slow uploads cannot occupy the budget.
-        """
-        scheduler, hold, use = self._scheduler, self.spare(), Use.SERVER
-        try:
-            if hold.try_resize(size):
-                return hold
-            if self.prefetch is not None:
-                if monotonic() > scheduler.stagnant_until:
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(_SPARE_WAIT_S):
-                            await hold.take(size)
-                    if hold.size:
-                        return hold
-                    scheduler.stagnant_until = monotonic() + _STAGNANT_S
-                if not await self.prefetch(body_bytes):
-                    use = Use.CLIENT
-            hold = scheduler.memory.hold(self.lane, use)
-            if not hold.try_resize(size):
-                await self._wait_for(hold, size)
-        except BaseException:
-            hold.release()
-            raise
-        return hold
-
-    async def _wait_for(self, hold: Hold, size: int) -> None:
-        self.rest()
-        since = monotonic()
-        try:
-            async with asyncio.timeout(WAIT_S_MAX if self.is_open else None):
-                await hold.take(size)
-        except TimeoutError:
-            raise SlowDown("other requests use all of the memory") from None
-        finally:
-            self.waited_s += monotonic() - since
-        if self.is_abandoned():
-            raise SlowDown("the client closed the connection while the request waited")
-
     def close(self) -> None:
-        lane, now = self.lane, monotonic()
-        if self.step_s:
-            self._scheduler.end(self)
-        if self._needed is not None:
-            self._needed.release()
-        if self._spare is not None:
-            self._spare.release()
-        if now - self._opened_at > PATIENCE_S and self.is_abandoned():
-            lane.left += 1
-        lane.open_count -= 1
-        lane.used_at = now
+        self._scheduler.leave(self)
+        for hold in (self._needed, self._spare):
+            if hold is not None:
+                hold.release()
+        self.lane.abandoned_count += self.is_abandoned()
         self.is_open = False
-        self.prefetch = self.recheck = self.client = self.account = None
+        self.client = self.account = None
 
 
-def _for_jobs() -> Ticket:
-    scheduler = Scheduler()
-    ticket = Ticket(scheduler, scheduler.lane_of("", is_large=True))
-    ticket.close()
-    return ticket
-
-
-CURRENT: Final[ContextVar[Ticket]] = ContextVar("ticket", default=_for_jobs())  # noqa: B039 - shared on purpose
+_FOR_JOBS: Final = Ticket(Scheduler(BUDGET.get()), "")
+_FOR_JOBS.close()
+CURRENT: Final[ContextVar[Ticket]] = ContextVar("ticket", default=_FOR_JOBS)

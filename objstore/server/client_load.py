@@ -1,7 +1,10 @@
-"""Client load across processes and nodes: the exchange of windows and of demands for rate limits, and the collection of usage.
+"""Client load across processes and nodes: the demands for rate limits, the concurrency limit, and the collection of usage.
 
 Each process that uses a limit reports its demand to the main process, which sends the sum of its node to all peers. No node
 waits for another. The demand of a silent process or node expires, and the others then divide its share.
+
+The connected node with the lowest address adapts the concurrency limit. Limits of single processes would compete: one that
+lowers its own only leaves more of the drives and cores to the others.
 """
 
 from __future__ import annotations
@@ -22,16 +25,15 @@ from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.scheduling.accounts import Accounts, Demands
+from objstore.scheduling.concurrency import ConcurrencyLimit, Limits, Samples
 from objstore.scheduling.limits import Demand
-from objstore.scheduling.ticket import Scheduler
 from objstore.scheduling.usage import UsageReport
 from objstore.service.registry import BucketRegistry
 from objstore.tasks import Loop, gather
 
-__all__ = ["NodeLoad", "follow_limits", "report_to_main"]
+__all__ = ["NodeLoad", "follow_limits", "report_lanes_to_main", "report_to_main"]
 
 _EXPIRY_S: Final = 3.0
-_WINDOWS_S: Final = 0.25
 _COLLECT_S: Final = 0.03
 """The processes of a node report at the same moment, and one message to each peer covers them all."""
 
@@ -43,17 +45,23 @@ class DemandReport(msgspec.Struct, frozen=True):
     demands: Demands
 
 
+class LanesReport(msgspec.Struct, frozen=True):
+    """The last tick of one busy process."""
+
+    sender: str
+    samples: Samples
+
+
+WORKER_LANES: Final = Method[LanesReport, Limits]("worker.lanes", 3.0)
+NODE_LANES: Final = Method[LanesReport, Limits]("load.lanes", 2.0)
 WORKER_DEMAND: Final = Method[DemandReport, Demands]("worker.demand", 2.0)
 NODE_DEMAND: Final = Method[DemandReport, None]("load.demand", 2.0)
 WORKER_USAGE: Final = Method[None, UsageReport]("owner.usage", 2.0)
 NODE_USAGE: Final = Method[None, UsageReport]("load.usage", 3.0)
 
 
-def follow_limits(
-    scheduler: Scheduler, directory: Directory, registry: BucketRegistry
-) -> list[Loop]:
+def follow_limits(accounts: Accounts, directory: Directory, registry: BucketRegistry) -> list[Loop]:
     """Pass the stored limits to a process's accounts, and return the loops that it must run."""
-    accounts = scheduler.accounts
 
     def on_bucket(name: str, record: BucketRecord | None) -> None:
         accounts.set_limit(Subject("", "bucket", name), record.rate_limit if record else None)
@@ -62,39 +70,20 @@ def follow_limits(
         on_bucket(name, await registry.find(name))
 
     directory.on_rate_limit, registry.on_load = accounts.set_limit, on_bucket
-    return [
-        accounts.share_limits,
-        partial(accounts.follow_buckets, reload_limit),
-        partial(share_windows, scheduler),
-    ]
-
-
-async def share_windows(scheduler: Scheduler) -> None:
-    """Hold a tenant back here as much as other processes do, because it shares their commits, drives and cores."""
-    while await scheduler.is_loaded.wait():
-        await asyncio.sleep(_WINDOWS_S)
-        windows, totals = scheduler.own_windows(), {}
-        own = {
-            name: Demand(waiting=one, processes=1) if one else Demand()
-            for name, one in windows.items()
-        }
-        with suppress(ObjstoreError):
-            totals = await scheduler.accounts.exchange("/windows", own)
-        scheduler.other_windows = {
-            name: total.waiting / total.processes
-            for name, total in totals.items()
-            if total.processes
-        }
-        if not windows:
-            scheduler.is_loaded.clear()
+    return [accounts.share_limits, partial(accounts.follow_buckets, reload_limit)]
 
 
 def report_to_main(router: Router, accounts: Accounts, main: Client, name: str) -> None:
     """In a worker: exchange demands through the main process, and give it the usage."""
-    accounts.exchange = lambda topic, demands: WORKER_DEMAND.call(
-        main, DemandReport(name + topic, demands)
-    )
+    accounts.exchange = lambda demands: WORKER_DEMAND.call(main, DemandReport(name, demands))
     router.register_immediate(WORKER_USAGE, lambda _: accounts.usage())
+
+
+async def report_lanes_to_main(main: Client, name: str, samples: Samples) -> Limits:
+    try:
+        return await WORKER_LANES.call(main, LanesReport(name, samples))
+    except ObjstoreError:
+        return {}
 
 
 class _Reports:
@@ -130,16 +119,30 @@ class NodeLoad:
         self._address = ""
         self._local, self._remote = _Reports(), _Reports()
         self._is_sending = False
-        accounts.exchange = lambda topic, demands: self._exchange(DemandReport(topic, demands))
+        self._limit = ConcurrencyLimit()
+        accounts.exchange = lambda demands: self._exchange(DemandReport("", demands))
 
     def serve_workers(self, router: Router, workers: Callable[[], Iterable[Client]]) -> None:
         self._workers = workers
         router.register(WORKER_DEMAND, self._exchange)
+        router.register(WORKER_LANES, lambda one: self.report_lanes(one.samples, one.sender))
 
     def serve_peers(self, router: Router, address: str, peers: Sequence[RemoteNode]) -> None:
         self._address, self._peers = address, peers
         router.register_immediate(NODE_DEMAND, self._remote.put)
         router.register(NODE_USAGE, lambda _: self._node_usage())
+        router.register(NODE_LANES, lambda one: self._limit.report(one.sender, one.samples))
+
+    async def report_lanes(self, samples: Samples, worker: str = "") -> Limits:
+        """If the other node fails or has an older release, this one adapts a limit of its own."""
+        sender = f"{self._address}/{worker}"
+        if lower := [
+            one for one in self._peers if one.is_connected and one.address < self._address
+        ]:
+            with suppress(ObjstoreError):
+                first = min(lower, key=lambda peer: peer.address)
+                return await NODE_LANES.call(first, LanesReport(sender, samples))
+        return await self._limit.report(sender, samples)
 
     async def usage(self) -> tuple[UsageReport, list[str]]:
         """Return the usage of the store, and the addresses of the nodes that it lacks."""

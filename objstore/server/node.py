@@ -147,7 +147,10 @@ async def open_node(
         health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
         runner = JobRunner([*jobs, health], backend.is_coordinator if backend.peers else None)
         metrics.add(*_process_gauges(workers), *runner.gauges())
-        activity, load = _job_activity(runner, backend), _node_load(backend, path, workers)
+        activity, load = (
+            _job_activity(runner, backend),
+            await _node_load(process, backend, path, workers),
+        )
         await _start_jobs(process, runner, scrub)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
@@ -342,8 +345,11 @@ async def _open_endpoints(
     return endpoints, workers
 
 
-def _node_load(backend: Backend, path: RequestPath, workers: WorkerGroup | None) -> NodeLoad:
+async def _node_load(
+    process: Process, backend: Backend, path: RequestPath, workers: WorkerGroup | None
+) -> NodeLoad:
     load = NodeLoad(path.gateway.scheduler.accounts)
+    await process.start(partial(path.gateway.scheduler.follow_limit, load.report_lanes))
     if workers is not None:
         load.serve_workers(workers.router, workers.serving)
     if backend.peers is not None:

@@ -176,7 +176,9 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
-    await process.start(*follow_limits(gateway.scheduler, gateway.directory, gateway.registry))
+    await process.start(
+        *follow_limits(gateway.scheduler.accounts, gateway.directory, gateway.registry)
+    )
     await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()
     if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:

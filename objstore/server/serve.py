@@ -45,6 +45,7 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.scheduling.memory import BUDGET
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
@@ -157,7 +158,8 @@ async def _serve(
         host_names(listen, machine=socket.gethostname()),
         protects_metrics=settings.log.metrics_auth == "all",
     )
-    listener = Listener(gate, listen, tls=tls, buffer_bytes=plan_memory(settings).connections_bytes)
+    BUDGET.set(plan_memory(settings))
+    listener = Listener(gate, listen, tls=tls)
     supervisor = Supervisor.from_environment(os.environ)
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
@@ -167,8 +169,8 @@ async def _serve(
         readiness.add_check("workers", lambda: "starting")
 
     async def finish_start(node: ServedNode) -> None:
-        notices = [*node.notices, *count.notices(), *console.notices]
-        notices += [
+        notices = [
+            *(*node.notices, *count.notices(), *console.notices),
             *role_notices(settings.access.oidc_providers),
             *_see_certificate(tls, node.metrics),
         ]

@@ -26,6 +26,7 @@ from objstore.model.names import NULL_VERSION
 from objstore.model.objects import Conditions, ObjectVersion, Versioning
 from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
+from objstore.s3.copy_source import copy_source, with_literal_plus
 from objstore.s3.inputs import CopyDestination, CopyObjectInput, CopySource, NewObject
 from objstore.s3.outputs import CopyObjectOutput
 from objstore.service.encryption import DataKeys, require_signature
@@ -147,6 +148,16 @@ class CopySources:
 
     async def find(self, call: Call, source: CopySource) -> OpenedSource:
         """Return the source (s3 rules 4.1.6 and 4.9.2)."""
+        try:
+            return await self._find(call, source)
+        except (NoSuchKey, NoSuchVersion):
+            if not source.has_ambiguous_plus:
+                raise
+        request = with_literal_plus(call.permission.context.request)
+        await call.permission.renew(request)  # A policy can have a condition on the source.
+        return await self._find(call, copy_source(request.headers))
+
+    async def _find(self, call: Call, source: CopySource) -> OpenedSource:
         bucket = await self._registry.find(source.bucket)
         if bucket is None:
             raise NoSuchBucket(bucket_name=source.bucket)
@@ -177,8 +188,11 @@ class CopySources:
         is_null = version.version_id == NULL_VERSION
         return OpenedSource(bucket, version, None if is_null else version.version_id, key)
 
-    async def stream(self, opened: OpenedSource, start: int, length: int) -> StoredSource:
-        await self._reader.admit(opened.version, length)
+    async def stream(
+        self, call: Call, opened: OpenedSource, start: int, length: int
+    ) -> StoredSource:
+        if await self._reader.admit(opened.version, length):
+            await call.permission.renew()
         data = await self._reader.at_once(opened.version, start, length, opened.key)
         if data is not None:
             return StoredSource(one_piece(data), length, self._hash_pool)
@@ -210,6 +224,7 @@ class CopyService:
     async def copy_object(self, call: Call, request: CopyObjectInput) -> CopyObjectOutput:
         """Copy an object (s3 rule 4.9)."""
         opened = await self._sources.find(call, request.source)
+        request = replace(request, source=replace(request.source, key=opened.version.key))
         copy = partial(self._copy, request, opened)
         return await self._writes.holding_quota(call, opened.version.size, copy)
 
@@ -230,7 +245,7 @@ class CopyService:
         new = _copied_attributes(request.destination, source)
         copied = await self._links.copy_object(call, request, opened, new, algorithm)
         if copied is None:
-            body = await self._sources.stream(opened, 0, source.size)
+            body = await self._sources.stream(call, opened, 0, source.size)
             copied = await self._writer.write(
                 call, request.key, new, body, algorithm, request.conditions
             )

@@ -8,7 +8,7 @@ deleted. After an *unknown* outcome it is kept, because the commit may have happ
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from types import TracebackType
 from typing import Final
@@ -16,12 +16,12 @@ from typing import Final
 import msgspec
 
 from objstore.compression.frames import FRAME_BYTES
-from objstore.compression.streams import WORKING_BYTES, CompressingReader
+from objstore.compression.streams import CompressingReader
 from objstore.encryption.cipher import DataKey, new_salt
 from objstore.encryption.streams import EncryptingReader
 from objstore.model.encryption import stored_size
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
-from objstore.model.limits import MIB
+from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody, InlineBody
 from objstore.model.stored_form import Compression
@@ -31,15 +31,16 @@ from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.compression_policy import CompressionPolicy
 from objstore.service.ports import BodyDigests, BodySource
+from objstore.service.spool import SpoolFile, SpoolingReader
 from objstore.tasks import shielded
 
 __all__ = ["DISCARD_S", "Ingest", "Ingested", "is_rejection"]
 
 _NEVER_TAKEN: Final = (SlowDown, StorageFull)
 """The `Unavailable` errors with a known outcome: the command was rejected before anything was stored."""
-_ENCRYPTING_BYTES: Final = 5 * MIB // 4
-"""The plaintext that an encrypted upload holds beside its blocks."""
-_PREFETCHED_BLOCKS: Final = 16
+_ENCRYPTING_BYTES: Final = 384 * KIB
+_COMPRESSING_BYTES: Final = 2 * FRAME_BYTES
+"""The least that such uploads hold beside their blocks."""
 _OVERHEAD_RATIO_MAX: Final = 3
 """Bounds the space per byte of a ring's scheme for short bodies, relative to that for longer ones. Four copies to 8+3 is 2.91."""
 DISCARD_S: Final = 5.0
@@ -69,6 +70,7 @@ class Ingest:
         self,
         data: DataStore,
         compression: CompressionPolicy,
+        spools: SpoolFile,
         *,
         inline_bytes_max: int,
         default_class: str = STANDARD,
@@ -76,6 +78,7 @@ class Ingest:
         self.default_class = default_class
         """The storage class of a request that names none."""
         self.data = data
+        self.spools = spools
         self.compression = compression
         self.inline_bytes_max = inline_bytes_max
 
@@ -138,14 +141,16 @@ class _Ingestion(msgspec.Struct):
             self.bucket, is_encrypted=key is not None
         )
         if key is not None or (is_compressed and (source.size or MIB) > limit):
-            memory = _ENCRYPTING_BYTES * (key is not None) + WORKING_BYTES * is_compressed
+            memory = _ENCRYPTING_BYTES * (key is not None) + _COMPRESSING_BYTES * is_compressed
             await CURRENT.get().reserve(min(2 * (source.size or MIB), memory))
         if is_compressed:
             stored = self._compressing()
             encoder = stored.encoder
         if key is not None:
             salt = new_salt() if self.part else b""
-            stored = EncryptingReader(stored.read, source.size, key.chunks(self.part, salt))
+            is_batched = CURRENT.get().try_reserve(min(source.size or MIB, MIB))
+            cipher = key.chunks(self.part, salt)
+            stored = EncryptingReader(stored.read, source.size, cipher, is_batched=is_batched)
         size = stored.size
         head = await stored.read(limit + 1) if size is None or size <= limit else None
         body: InlineBody | ExtentBody
@@ -159,14 +164,10 @@ class _Ingestion(msgspec.Struct):
         return Ingested(body, digests, etag, salt, encoder.compression if encoder else None)
 
     def _compressing(self) -> CompressingReader:
-        ingest, ticket = self.ingest, CURRENT.get()
         padding = partial(
-            ingest.padded, is_reduced=self.is_reduced, is_encrypted=self.key is not None
+            self.ingest.padded, is_reduced=self.is_reduced, is_encrypted=self.key is not None
         )
-        reader = CompressingReader(self.source, padding)
-        if ticket.prefetch is not None:
-            ticket.prefetch = partial(_prefetch_rest, ticket.prefetch, reader)
-        return reader
+        return CompressingReader(self.source, padding)
 
     async def _measured(self, body: BodyReader) -> BodyReader:
         """Read enough of a compressed body to know its scheme, if that depends on how much it shrinks."""
@@ -176,7 +177,9 @@ class _Ingestion(msgspec.Struct):
             schemes(min(one, size)) == schemes(1) for one in data.scheme_thresholds
         ):
             return body
-        return (await with_head(body, min(size, data.copied_bytes_max + FRAME_BYTES)))[0]
+        head_bytes = min(size, data.copied_bytes_max + FRAME_BYTES)
+        CURRENT.get().count_held(min(size, _COMPRESSING_BYTES) + head_bytes)
+        return (await with_head(body, head_bytes))[0]
 
     async def __aexit__(
         self,
@@ -194,17 +197,13 @@ class _Ingestion(msgspec.Struct):
 
     async def _write(self, body: BodyReader) -> tuple[ExtentBody, BodyDigests]:
         data = self.ingest.data
-        extent = await data.write(self.data_id, self.part, body, is_reduced=self.is_reduced)
+        reader = SpoolingReader(body, self.ingest.spools, self.source.release_buffers)
+        extent = await data.write(
+            self.data_id, self.part, reader, is_reduced=self.is_reduced, prefetch=reader.prefetch
+        )
         self.written = extent, data.lives()
         try:
             return ExtentBody(extent), await self.source.finish()
         except BaseException:
             await self.ingest.discard(extent)
             raise
-
-
-async def _prefetch_rest(
-    prefetch: Callable[[int], Awaitable[bool]], reader: CompressingReader, size: int
-) -> bool:
-    """A compressed block can need any amount of input. So it depends on the client's pace until the whole body has arrived."""
-    return reader.unread <= _PREFETCHED_BLOCKS * size and await prefetch(reader.unread)

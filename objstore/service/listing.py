@@ -61,6 +61,7 @@ class ListingService:
         """Return a page of current objects; both versions of the operation share it."""
         query = request.query
         page = await scheduled_page(
+            call,
             lambda limit: self._catalog.list_current(
                 call.bucket,
                 prefix=query.prefix,
@@ -84,6 +85,7 @@ class ListingService:
         """Return a page of versions and delete markers."""
         query = request.query
         page = await scheduled_page(
+            call,
             lambda limit: self._catalog.list_versions(
                 call.bucket,
                 prefix=query.prefix,

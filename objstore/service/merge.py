@@ -167,8 +167,10 @@ class MergeService:
                     message = row.message if row.is_internal else error.message or row.message
                     outcomes[index] = MergeOutcome(row.status, row.code, message)
 
-        await CURRENT.get().obey(len(outcomes) // KEYS_PER_REQUEST, may_reject=True)
-        await CURRENT.get().begin_large(len(outcomes) * KEY_S + REQUEST_S)
+        ticket = CURRENT.get()
+        is_stale = await ticket.admit(len(outcomes) // KEYS_PER_REQUEST)
+        if await ticket.begin(len(outcomes) * KEY_S + REQUEST_S, is_large=True) or is_stale:
+            await call.permission.renew()
         async with asyncio.TaskGroup() as group:
             for indexes in by_key.values():
                 group.create_task(run(indexes))

@@ -141,7 +141,7 @@ class MultipartService:
             call, upload, request.part_number, opened, (start, length)
         )
         if part is None:
-            body = await self._sources.stream(opened, start, length)
+            body = await self._sources.stream(call, opened, start, length)
             part = await self._store_part(call, upload, request.part_number, body, key)
         return CopyPartOutput(
             part.etag,
@@ -215,6 +215,7 @@ class MultipartService:
         key = await self._keys.of_upload(upload, request.sse, is_needed=has_checksums)
         limit = request.max_parts
         parts = await scheduled_page(
+            call,
             lambda rows: self._catalog.list_parts(
                 call.bucket,
                 request.key,
@@ -239,6 +240,7 @@ class MultipartService:
     ) -> ListMultipartUploadsOutput:
         """List open uploads (s3 rule 5.5)."""
         page = await scheduled_page(
+            call,
             lambda limit: self._catalog.list_uploads(
                 call.bucket,
                 prefix=request.query.prefix,

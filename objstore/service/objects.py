@@ -12,6 +12,7 @@ import msgspec
 
 from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import partition_of
 from objstore.metadata.state_machine.commands import (
     Deleted,
     DeleteKey,
@@ -79,7 +80,6 @@ from objstore.tasks import gather
 __all__ = ["ObjectService", "ObjectStream"]
 
 _DELETES_AT_ONCE = 64
-_SHARED_DELETES_AT_ONCE = 32
 _PACED_S_MAX = 20.0
 """Under a very low rate limit, a batch goes on at full speed after this time, before its client times out."""
 _SINGLE_PART = 1
@@ -143,6 +143,7 @@ class ObjectService:
         """Return an object, a range or a part of it (s3 rules 4.1 to 4.4)."""
         head, key = await self._head(call, request, method="GET")
         if not head.is_not_modified and await self._reader.admit(head.version, head.length):
+            await call.permission.renew()
             head, key = await self._head(call, request, method="GET")
         if head.is_not_modified:
             return ObjectStream(head, b"")
@@ -176,7 +177,10 @@ class ObjectService:
         entries = request.entries
         bypasses = request.bypass_governance and has_object_lock(call.bucket)
         results: list[DeleteResult | None] = [None] * len(entries)
-        ticket, left = CURRENT.get(), iter(_in_order(entries))
+        # In this order, the keys of one step share a few log entries and commits.
+        partition = partial(partition_of, call.bucket.bucket_id, call.bucket.spread)
+        left = iter(sorted(_in_order(entries), key=lambda one: partition(entries[one[0]].key)))
+        ticket = CURRENT.get()
 
         async def delete(indexes: Sequence[int]) -> None:
             for index in indexes:
@@ -184,18 +188,16 @@ class ObjectService:
                     await ticket.turn(KEY_S)
                 results[index] = await self._delete_entry(call, entries[index], bypasses=bypasses)
 
-        if len(entries) * KEY_S > SMALL_S_MAX:
-            await ticket.begin_large(_SHARED_DELETES_AT_ONCE * KEY_S)
+        if len(entries) * KEY_S > SMALL_S_MAX and await ticket.begin(SMALL_S_MAX, is_large=True):
+            await call.permission.renew()
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
         at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
         if ticket.account is not None and ticket.account.is_limited:
             at_once = KEYS_PER_REQUEST
         paced_until = monotonic() + _PACED_S_MAX
-        while groups := list(
-            islice(left, min(at_once, _SHARED_DELETES_AT_ONCE) if ticket.is_shared else at_once)
-        ):
+        while groups := list(islice(left, ticket.batch_size(KEY_S, at_once))):
             if monotonic() < paced_until:
-                await ticket.obey(sum(map(len, groups)) / KEYS_PER_REQUEST)
+                await ticket.throttle(sum(map(len, groups)) / KEYS_PER_REQUEST)
             await ticket.turn(len(groups) * KEY_S)
             if ticket.is_abandoned():
                 raise Unavailable("the client closed the connection before all keys were deleted")

@@ -34,11 +34,12 @@ from objstore.s3.encryption import condition_headers
 from objstore.s3.inputs import UpdateObjectEncryptionInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rename import parse_rename
+from objstore.s3.request import S3Request
 from objstore.s3.rules import judge
 from objstore.service.attributes import attribute_headers
 from objstore.service.ports import ImpliedRequest, Permission
 
-__all__ = ["FindEncryption", "FindVersion", "Permits"]
+__all__ = ["FindEncryption", "FindVersion", "Permits", "Refresh"]
 
 _READS: Final = ("GetObject", "HeadObject")
 _CONNECTION_HEADERS: Final = ("user-agent", "referer", "x-amz-content-sha256")
@@ -49,6 +50,8 @@ FindVersion = Callable[[BucketRecord, ObjectKey, str | None], Awaitable[ObjectVe
 """From bucket, key and version to what is there."""
 FindEncryption = Callable[[AuthorizationContext], Awaitable[Mapping[str, str]]]
 """Returns the value of `AuthorizationContext.encryption` for a request."""
+Refresh = Callable[[AuthorizationContext], Awaitable[AuthorizationContext]]
+"""Returns a context with the current caller, bucket record and time."""
 
 
 class Permits:
@@ -61,6 +64,7 @@ class Permits:
         "_is_granted",
         "_on_object",
         "_read",
+        "_refresh",
         "_waits_for_document",
     )
 
@@ -69,7 +73,9 @@ class Permits:
         asked: AuthorizationContext,
         find_version: FindVersion,
         find_encryption: FindEncryption | None = None,
+        refresh: Refresh | None = None,
     ) -> None:
+        self._refresh = refresh
         self._find_encryption = find_encryption
         self._is_granted = False
         self._asked = asked
@@ -93,6 +99,17 @@ class Permits:
         permits = Permits(asked, _no_lookup)
         permits._is_granted = True
         return permits
+
+    async def refresh(self) -> None:
+        """Base all further checks on the current keys and policies."""
+        if self._refresh is not None:
+            self._asked = self._read = await self._refresh(self._asked)
+        self._waits_for_document, self._on_object = False, None
+
+    async def renew(self, request: S3Request | None = None) -> None:
+        self._asked = replace(self._asked, request=request or self._asked.request)
+        await self.refresh()
+        await self.to_begin()
 
     async def to_begin(self) -> None:
         """Judge the request before its body is read. Raises what the first rule has against it."""

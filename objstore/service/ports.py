@@ -30,6 +30,7 @@ from objstore.policy.author import Author
 from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.kind import Configuration
+from objstore.s3.request import S3Request
 
 __all__ = [
     "BodyDigests",
@@ -173,6 +174,10 @@ class Permission(Protocol):
     @property
     def context(self) -> AuthorizationContext:
         """The caller and the condition keys of the request."""
+        ...
+
+    async def renew(self, request: S3Request | None = None) -> None:
+        """Authorize the request again with the current keys and policies: after a long wait, or in another reading."""
         ...
 
     async def to_touch(

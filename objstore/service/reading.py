@@ -35,12 +35,12 @@ from objstore.model.stored_form import StoredForm
 from objstore.replication.store import DOWNLOAD_BYTES, DataStore
 from objstore.scheduling.costs import (
     DECOMPRESSED_BYTE_S,
-    LONG_BYTES_MIN,
     READ_BYTE_S,
     ROW_S,
     SMALL_BYTES_MAX,
 )
 from objstore.scheduling.ticket import CURRENT
+from objstore.service.download import open_download
 from objstore.service.ports import Buffer
 
 __all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
@@ -99,16 +99,13 @@ class ObjectReader:
         self._data = data
 
     async def admit(self, version: ObjectVersion, length: int) -> bool:
-        """Wait until a request may read so many bytes. Return whether it should look the version up again. Raises `SlowDown`."""
+        """Wait until a request may read so many bytes. See `Ticket.begin`."""
         if length <= SMALL_BYTES_MAX:
             return False
-        memory_bytes = WORKING_BYTES if version.compression else DOWNLOAD_BYTES * (length > MIB)
-        if version.body.upload_id is not None:
-            memory_bytes = (
-                DOWNLOAD_BYTES + _PART_BYTES * version.body.parts_count * length // version.size
-            )
-        return await CURRENT.get().begin_large(
-            min(length, MIB) * READ_BYTE_S, memory_bytes, is_long=length >= LONG_BYTES_MIN
+        parts_count = 0 if version.body.upload_id is None else version.body.parts_count
+        records_bytes = _PART_BYTES * parts_count * length // version.size
+        return await CURRENT.get().begin(
+            min(length, MIB) * READ_BYTE_S, records_bytes, is_large=True
         )
 
     async def at_once(
@@ -161,25 +158,20 @@ class ObjectReader:
         The first piece is verified before this returns, so that `UnreadableData` can still become an error response.
         """
         body = version.body
-        if body.upload_id is not None:
-            pieces = self._parts(bucket, version.key, body, list(slices(body, start, length)), key)
+        if body.upload_id is None:
+            read, is_compressed = partial(self.stream, version, key=key), bool(version.compression)
         else:
-            pieces = self.stream(version, start, length, key)
-        first = await anext(pieces, None)
-        if first is None and length:
-            raise UnreadableData("object data is shorter than its metadata states")
-        return _resumed(first or b"", pieces)
+            wanted = list(slices(body, start, length))
+            parts = await self._find_parts(bucket, version.key, body.upload_id, wanted)
+            read = partial(self._parts, body, parts, key)
+            is_compressed = any(part.form.compression for part in parts.values())
+        memory_bytes = WORKING_BYTES if is_compressed else DOWNLOAD_BYTES
+        return await open_download(read, range(start, start + length), memory_bytes)
 
     async def _parts(
-        self,
-        bucket: BucketRecord,
-        name: ObjectKey,
-        body: PartsBody,
-        wanted: Sequence[PartSlice],
-        key: DataKey | None,
+        self, body: PartsBody, parts: dict[int, Part], key: DataKey | None, start: int, length: int
     ) -> AsyncGenerator[Buffer, None]:
-        parts = await self._find_parts(bucket, name, body.upload_id, wanted)
-        for span in wanted:
+        for span in slices(body, start, length):
             stream = self.stream(parts[span.number], span.start, span.length, key)
             async with aclosing(stream) as pieces:
                 async for piece in pieces:
@@ -257,12 +249,3 @@ def _cipher(form: StoredForm, key: DataKey | None) -> ChunkCipher:
     if key is None:
         raise InvariantError("an encrypted version is read without its key")
     return key.chunks(form.part, form.salt)
-
-
-async def _resumed(
-    first: Buffer, rest: AsyncGenerator[Buffer, None]
-) -> AsyncGenerator[Buffer, None]:
-    async with aclosing(rest):
-        yield first
-        async for piece in rest:
-            yield piece

@@ -269,6 +269,14 @@ ADDED = {
     ),
     "worker.demand": (Method, [pack({"sender": "w", "demands": DEMANDS})], [pack(DEMANDS)]),
     "load.demand": (Method, [pack({"sender": "a:1", "demands": DEMANDS})], [b""]),
+    **dict.fromkeys(
+        ("worker.lanes", "load.lanes"),
+        (
+            Method,
+            [pack({"sender": "w", "samples": {("t", True): [0.5] * 7}})],
+            [pack({("t", True): 0.5})],
+        ),
+    ),
     "owner.usage": (Method, [b""], [pack(USAGE)]),
     "load.usage": (Method, [b""], [pack(USAGE)]),
     "clock.cluster": (Method, [b""], [pack([5, 6, True])]),

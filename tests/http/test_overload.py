@@ -6,6 +6,7 @@ import asyncio
 import base64
 import contextlib
 import hashlib
+import json
 import random
 import re
 import socket
@@ -13,12 +14,12 @@ import socket
 import pytest
 import uvloop
 
-from objstore.api.spool import Spool
 from objstore.model.limits import KIB, MIB
-from objstore.scheduling.memory import Use
+from objstore.scheduling.memory import BUDGET, Use
 from objstore.scheduling.ticket import Ticket
 from objstore.server.http.listener import Listener
 from objstore.server.process.memory_plan import plan_memory
+from objstore.service.spool import Spool
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.wire import rendered
 from tests.kit.contents import letters
@@ -51,13 +52,12 @@ class Server:
 
     @contextlib.asynccontextmanager
     async def busy(self, tenant, *, is_large):
-        """Keep the window of a lane full, as the tenant's other requests would."""
-        lane = self.scheduler.lane_of(tenant, is_large=is_large)
-        ticket = Ticket(self.scheduler, lane)
+        """Keep a lane at its limit, as the tenant's other requests would."""
+        ticket = Ticket(self.scheduler, tenant, is_large=is_large)
         await ticket.begin(1.0)
         ticket.charge(-1.0)
         ticket.step_at += 3600
-        yield lane
+        yield ticket.lane
         ticket.close()
 
     @contextlib.asynccontextmanager
@@ -79,10 +79,10 @@ def serve(tmp_path, opener, settings_of, monkeypatch):
     monkeypatch.setattr("objstore.server.process.memory_plan.memory_limit", lambda: 256 * MIB)
 
     async def main(story, directories, connections_max):
+        settings = settings_of()
+        BUDGET.set(plan_memory(settings))
         async with opener(*(tmp_path / f"d{number}" for number in range(directories))) as web:
-            settings = settings_of()
-            buffer_bytes = plan_memory(settings).connections_bytes
-            listener = Listener(web.node.app, settings.listen, buffer_bytes=buffer_bytes)
+            listener = Listener(web.node.app, settings.listen)
             listener.dispatch = lambda connection: listener.adopt(connection, connections_max)
             bound = socket.create_server(("127.0.0.1", 0))
             await listener.start([bound])
@@ -94,7 +94,6 @@ def serve(tmp_path, opener, settings_of, monkeypatch):
                     writer.transport.abort()
             await until(lambda: not listener.requests and not listener.connections)
             await until(lambda: server.scheduler.memory.used_bytes == 0)
-            assert listener._limits.buffer_bytes == 0
             await listener.drain(0)
 
     return lambda story, directories=1, connections_max=1000: uvloop.run(
@@ -115,9 +114,7 @@ def test_slow_uploads_hold_up_nobody_and_are_stored_whole(serve, directories, he
         for number in range(12):
             request = rendered(web.signed("PUT", f"/box/slow-{number}", (), headers, DATA))
             slow.append((*await server.send(request[: -8 * MIB]), request[-8 * MIB :]))
-        await until(
-            lambda: server.listener.requests == len(slow) and server.scheduler.stagnant_until
-        )
+        await until(lambda: server.listener.requests == len(slow) and server.scheduler.is_spooling)
         assert (await server.ask(web.signed("PUT", "/box/fast", (), headers, DATA)))[0] == 200
         assert memory.used_bytes < memory.total_bytes
         for reader, writer, rest in slow[::-4]:
@@ -130,40 +127,80 @@ def test_slow_uploads_hold_up_nobody_and_are_stored_whole(serve, directories, he
     serve(story, directories)
 
 
-@pytest.mark.parametrize("use", [Use.SERVER, Use.CLIENT], ids=["spooled", "too-long-to-spool"])
-def test_a_slow_compressed_upload_takes_no_server_memory_while_it_waits(serve, monkeypatch, use):
-    """Its first block needs more than a block of input."""
-    if use is Use.CLIENT:
-        monkeypatch.setattr("objstore.service.ingest._PREFETCHED_BLOCKS", 1)
-    text, blocks, reserve_block = letters(MIB) * 6, [], Ticket.reserve_block
+def batch_deletion(user):
+    keys = "".join(f"<Object><Key>old/{number}</Key></Object>" for number in range(40))
+    document = f"<Delete>{keys}</Delete>".encode()
+    md5 = (("content-md5", base64.b64encode(hashlib.md5(document).digest()).decode()),)
+    return rendered(user.signed("POST", "/box", [("delete", "")], md5, document))
 
-    async def record(ticket, size, body_bytes):
-        blocks.append(await reserve_block(ticket, size, body_bytes))
-        return blocks[-1]
+
+async def compress(web):
+    assert (await web.ask("PUT", "/_/api/v1/compression", body=b'{"mode": "on"}')).status == 200
+
+
+@pytest.mark.parametrize("headers", [(), SSE], ids=["spooled", "encrypted"])
+def test_a_slow_compressed_upload_takes_no_server_memory_while_it_waits(
+    serve, monkeypatch, headers
+):
+    """Its first block needs more than a block of input."""
+    text, spooled, append = letters(MIB) * 6, [], Spool.append
 
     async def story(server):
         web, memory = server.web, server.scheduler.memory
-        assert (await web.ask("PUT", "/_/api/v1/compression", body=b'{"mode": "on"}')).status == 200
+        await compress(web)
         others = memory.hold("others", Use.SPARE)
-        others.resize(int(memory.total_bytes * Use.SPARE.value))
-        request = rendered(web.signed("PUT", "/box/slow", (), (), text))
+        others.resize(memory.total_bytes // 3)
+        request = rendered(web.signed("PUT", "/box/slow", (), headers, text))
         reader, writer = await server.send(request[:-KIB])
-        await until(lambda: blocks or max(spooled, default=0) > len(text) - MIB // 2)
-        assert (memory._server_bytes, bool(blocks)) == (0, use is Use.CLIENT)
+        await until(lambda: sum(spooled) > MIB)
+        assert memory.used_bytes - others.size < 2 * MIB
         writer.write(request[-KIB:])
         assert (await response(reader))[0] == 200
-        assert blocks[0]._key[1] == use.value
         others.release()
         assert (await web.ask("GET", "/box/slow")).body == text
 
-    spooled, append = [], Spool.append
-
     async def measure(spool, data):
-        spooled.append(len(spool) + len(data))
+        spooled.append(len(data))
         return await append(spool, data)
 
-    monkeypatch.setattr(Ticket, "reserve_block", record)
     monkeypatch.setattr(Spool, "append", measure)
+    serve(story)
+
+
+@pytest.mark.parametrize(("directories", "headers"), [(1, ()), (4, SSE)])
+def test_paused_downloads_give_their_memory_back_and_resume(serve, directories, headers):
+    async def story(server):
+        web, text, readers = server.web, letters(MIB) * 6 + DATA[:MIB], []
+        await compress(web)
+        await web.ask("PUT", "/box/log", (), headers, text)
+        for start in range(server.scheduler.memory.total_bytes // MIB + 20):
+            call = web.signed("GET", "/box/log", (), (("range", f"bytes={start}-"),))
+            readers.append((await server.send(rendered(call)))[0])
+            assert (await readers[-1].readuntil(b"\r\n\r\n"))[9:12] == b"206"
+        assert (await server.ask(web.signed("PUT", "/box/log", body=DATA)))[0] == 200
+        for start in range(0, len(readers), 15):
+            assert await readers[start].readexactly(len(text) - start) == text[start:]
+
+    serve(story, directories)
+
+
+def test_a_deny_that_is_added_during_the_wait_covers_the_keys_of_a_batch(serve):
+    async def story(server):
+        web = server.web
+        user, _, tenant = await new_user(web, "job")
+        await web.ask("PUT", "/box/old/1", body=b"x")
+        deny = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::box/old/1"}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [deny]})
+        async with server.busy(tenant, is_large=True) as lane:
+            reader, _ = await server.send(batch_deletion(user))
+            await until(lambda: lane.queue)
+            await Iam(web).do(
+                "PutUserPolicy", UserName="job", PolicyName="p", PolicyDocument=policy
+            )
+            await asyncio.sleep(0.3)
+        assert (await response(reader))[1].count(b"AccessDenied") == 1
+        assert (await web.ask("HEAD", "/box/old/1")).status == 200
+
     serve(story)
 
 
@@ -238,17 +275,11 @@ def test_large_requests_wait_while_small_ones_pass_and_abandoned_ones_are_droppe
         user, _, tenant = await new_user(web, "job")
         for number in range(40):
             await user.ask("PUT", f"/box/old/{number}", body=b"x")
-        keys = "".join(f"<Object><Key>old/{number}</Key></Object>" for number in range(40))
-        document = f"<Delete>{keys}</Delete>".encode()
-        md5 = (("content-md5", base64.b64encode(hashlib.md5(document).digest()).decode()),)
         async with server.busy(tenant, is_large=True) as lane:
-            _, deleting = await server.send(
-                rendered(user.signed("POST", "/box", [("delete", "")], md5, document))
-            )
+            _, deleting = await server.send(batch_deletion(user))
             await until(lambda: lane.queue)
             listing, _ = await server.send(rendered(user.signed("GET", "/box")))
             await until(lambda: len(lane.queue) == 2)
-            await asyncio.sleep(0.05)
             assert await server.ask(user.signed("GET", "/box/old/1")) == (200, b"x")
             _, short = await server.ask(user.signed("GET", "/box", [("prefix", "old/1")]))
             assert short.count(b"<Key>") == 11

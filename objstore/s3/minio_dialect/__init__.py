@@ -16,7 +16,7 @@ from objstore.s3.minio_dialect.difference import Difference, user_agent
 from objstore.s3.minio_dialect.documents import IN_DOCUMENTS
 from objstore.s3.minio_dialect.requests import IN_REQUESTS
 from objstore.s3.minio_dialect.responses import IN_RESPONSES
-from objstore.s3.minio_dialect.sdks import FOR_SDKS, literal_plus
+from objstore.s3.minio_dialect.sdks import FOR_SDKS
 from objstore.s3.minio_dialect.uploads import IN_UPLOADS
 from objstore.s3.operation import Operation
 from objstore.s3.request import Query, S3Request
@@ -74,12 +74,6 @@ class Dialect:
                 if one.in_bucket is not None:
                     request = replace(request, headers=one.in_bucket(request, bucket))
         return request
-
-    def with_other_source(self, request: S3Request) -> S3Request | None:
-        """Return a copy request with the second reading of its source, after the first named no object."""
-        if self.is_enabled and "+" in request.headers.get("x-amz-copy-source", ""):
-            return replace(request, headers=literal_plus(request.headers))
-        return None
 
 
 def _rewritten_row(row: Operation, one: Difference) -> Operation:

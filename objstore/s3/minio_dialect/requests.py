@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -14,6 +14,7 @@ from objstore.s3.encryption import SSE_HEADER
 from objstore.s3.header_plan import CHECKSUM_PREFIX, PLANS
 from objstore.s3.minio_dialect.difference import Difference, without
 from objstore.s3.object_lock import BYPASS_HEADER, LEGAL_HOLD_HEADER, MODE_HEADER
+from objstore.s3.operation import Decoder
 from objstore.s3.request import Headers, S3Request
 
 __all__ = ["IN_REQUESTS"]
@@ -58,6 +59,12 @@ def _without_needless_bypass(request: S3Request, bucket: BucketRecord | None) ->
     if may_remove_version and bucket is not None and has_object_lock(bucket):
         return request.headers
     return without(request.headers, BYPASS_HEADER)
+
+
+def _with_ambiguous_plus(decode: Decoder, request: S3Request, document: Any) -> Any:
+    copy: Any = decode(request, document)
+    has_plus = "+" in request.headers["x-amz-copy-source"]
+    return replace(copy, source=replace(copy.source, has_ambiguous_plus=has_plus))
 
 
 def _without_empty_source_version(headers: Headers) -> Headers:
@@ -140,7 +147,8 @@ IN_REQUESTS: Final = (
         "the source cannot end with `?versionId=`, and `+` in it is a space",
         "the empty ID counts as absent, and `+` is a plus sign if the key with spaces does not exist",
         "applications build the source by hand",
-        headers=_without_empty_source_version,  # and `Dialect.with_other_source`
+        headers=_without_empty_source_version,
+        decode=_with_ambiguous_plus,
     ),
     Difference(  # `signature.verify.Trust.is_lenient`
         (),

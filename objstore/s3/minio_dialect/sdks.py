@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.errors import NotImplementedByStore
 from objstore.model.lifecycle_actions import CLASS_ORDER
+from objstore.s3.copy_source import with_literal_plus
 from objstore.s3.dates import parse_http_date
 from objstore.s3.minio_dialect.difference import Difference, user_agent
 from objstore.s3.operation import Decoder, Encoder
@@ -21,7 +22,7 @@ from objstore.s3.reply import Reply
 from objstore.s3.request import Headers, S3Request
 from objstore.s3.xml import Element
 
-__all__ = ["FOR_SDKS", "literal_plus"]
+__all__ = ["FOR_SDKS"]
 
 _SOURCE: Final = "x-amz-copy-source"
 _SOURCE_DATES: Final = (f"{_SOURCE}-if-modified-since", f"{_SOURCE}-if-unmodified-since")
@@ -81,10 +82,6 @@ def _without_malformed_dates(headers: Headers) -> Headers:
     }
 
 
-def literal_plus(headers: Headers) -> Headers:
-    return {**headers, _SOURCE: headers.get(_SOURCE, "").replace("+", "%2B")}
-
-
 def _blank_keep_alive(encode: Encoder, output: object, request: S3Request) -> Reply:
     reply = encode(output, request)
     return reply if "ping" in request.query else replace(reply, body=b" ")
@@ -135,7 +132,7 @@ FOR_SDKS: Final = (
         "`+` in the source key is a space",
         "it is a plus sign",
         "minio-js does not encode it",
-        headers=literal_plus,
+        request=with_literal_plus,
         client="minio-js",
     ),
     Difference(

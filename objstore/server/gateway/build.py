@@ -23,7 +23,6 @@ from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
 from objstore.api.scrapes import ScrapeGate
-from objstore.api.spool import SpoolFile
 from objstore.api.website import Websites
 from objstore.cluster.control.keys import STRIP_SLASHES_KEY
 from objstore.cluster.control.store import ControlStore
@@ -46,6 +45,7 @@ from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.scheduling.memory import BUDGET
 from objstore.scheduling.ticket import Scheduler
 from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
@@ -62,7 +62,6 @@ from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
 from objstore.service.targets import TargetRegistry
 from objstore.service.writes_in_flight import InFlight
-from objstore.storage.layout import TMP_NAME
 
 if TYPE_CHECKING:
     from objstore.iceberg.files import ObjectServices
@@ -309,8 +308,7 @@ def _pipeline(
         find_encryption=services.applied_encryption.find,
         hash_pool=hash_pool,
         host_id=parts.host_id,
-        scheduler=Scheduler(plan_memory(parts.settings).requests_bytes),
-        spools=SpoolFile([directory / TMP_NAME for directory in parts.settings.storage.dirs]),
+        scheduler=Scheduler(BUDGET.get(plan_memory(parts.settings))),
         public_url=parts.settings.listen.public_url,
     )
 

@@ -65,12 +65,14 @@ from objstore.service.renaming import RenameService
 from objstore.service.replication_rules import ReplicationRules
 from objstore.service.snapshots.operations import SnapshotService
 from objstore.service.snapshots.registry import SnapshotRegistry
+from objstore.service.spool import SpoolFile
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.path import WritePath
+from objstore.storage.layout import TMP_NAME
 
 __all__ = ["Services"]
 
@@ -162,6 +164,7 @@ class Services:
         self.ingest = ingest = Ingest(
             data,
             self.compression,
+            SpoolFile([directory / TMP_NAME for directory in settings.storage.dirs]),
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )

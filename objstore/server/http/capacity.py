@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from time import monotonic
 from typing import Final, Protocol
 
 from objstore.clock import SystemClock
 from objstore.config.settings import ListenSettings
 from objstore.model.limits import KIB
+from objstore.scheduling.memory import BUDGET, Use
 from objstore.server.http.head import HeadDate
 from objstore.server.http.proxies import TrustedProxies
 
@@ -38,14 +38,26 @@ class ConnectionLimits:
     """The bounds of all connections, the rendered date and the time of the last sweep."""
 
     __slots__ = (
-        "buffer_bytes", "buffer_bytes_max", "connections_max", "date", "head_s", "idle_s", "now_s", "proxies",
-        "read_buffer", "stall_s", "surplus",
+        "budget",
+        "buffer_bytes_max",
+        "buffers",
+        "connections_max",
+        "date",
+        "head_s",
+        "idle_s",
+        "now_s",
+        "proxies",
+        "read_buffer",
+        "stall_s",
+        "surplus",
     )  # fmt: skip
 
-    def __init__(self, settings: ListenSettings, buffer_bytes_max: int = sys.maxsize) -> None:
+    def __init__(self, settings: ListenSettings) -> None:
         self.connections_max = settings.connections_max
-        self.buffer_bytes_max = buffer_bytes_max
-        self.buffer_bytes = 0
+        self.budget = BUDGET.get()
+        self.buffers = self.budget.hold("connections", Use.CLIENT)
+        self.buffer_bytes_max = self.budget.total_bytes // 2
+        """The other half of the budget lets the transfers of these connections finish."""
         self.surplus: dict[object, None] = {}
         """The connections that arrived when there was no room, oldest first."""
         self.read_buffer = memoryview(bytearray(READ_BYTES_MAX))
@@ -64,15 +76,17 @@ class ConnectionLimits:
 
     @property
     def is_short_of_memory(self) -> bool:
-        return self.buffer_bytes > _CROWDED_SHARE * self.buffer_bytes_max
+        return (
+            self.buffers.size > _CROWDED_SHARE * self.buffer_bytes_max or self.budget.is_exhausted
+        )
 
     @property
     def is_out_of_memory(self) -> bool:
-        return self.buffer_bytes > self.buffer_bytes_max
+        return self.buffers.size > self.buffer_bytes_max or self.budget.is_exhausted
 
     @property
     def handshakes_max(self) -> int:
-        """TLS handshakes are not counted, and may add a fifth to the memory."""
+        """TLS handshakes may take a fifth of the connections' memory."""
         return max(_HANDSHAKES_MIN, self.buffer_bytes_max // 5 // (_TLS_BYTES + READ_BYTES_MAX))
 
     def is_many(self, connections_count: int) -> bool:
@@ -115,10 +129,10 @@ class ConnectionMemory:
             self._written = max(self._written, written_bytes)
         kept = int(_TLS_READ_COPIES * self._read + _TLS_WRITE_COPIES * self._written)
         before, self.size = self.size, self._base + kept + body_bytes
-        self._limits.buffer_bytes += self.size - before
+        self._limits.buffers.resize(self._limits.buffers.size + self.size - before)
 
     def release(self) -> None:
-        self._limits.buffer_bytes -= self.size
+        self._limits.buffers.resize(self._limits.buffers.size - self.size)
         self._base = self._read = self._written = self.size = 0
         self._is_tls = False
 

@@ -221,7 +221,7 @@ class HttpConnection(HttpToolsProtocol):
         connected = self.transport.get_extra_info("socket") if self.flow.read_paused else None
         return connected is not None and machine.has_hung_up(connected.fileno())
 
-    def give_way(self) -> bool:
+    def shed_if_overloaded(self) -> bool:
         """If connections or their memory are short, close this one after its response, and return True."""
         limits = self.limits
         is_short = limits.is_short_of_memory or limits.is_short_of_connections(len(self.tasks))

@@ -221,7 +221,7 @@ class Exchange:
             if self._waiter is not None:
                 raise InvariantError("two tasks receive the body of one request")
             self._connection.resume_reading()
-            CURRENT.get().rest()
+            CURRENT.get().end_turn()
             self._waiter = self._connection.loop.create_future()
             try:
                 await self._waiter
@@ -268,7 +268,7 @@ class Exchange:
         if len(body) > COUNTED_BYTES_MIN:
             self._connection.count_memory(written_bytes=len(body))
         if self._connection.flow.write_paused:
-            CURRENT.get().rest()
+            CURRENT.get().end_turn()
             await self._connection.flow.drain()
 
     async def _send_in_slices(self, body: memoryview, *, more: bool) -> None:

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import socket
 import ssl
-import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, cast
@@ -21,7 +20,7 @@ from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
 from objstore.model.instant import Clock
-from objstore.server.http.capacity import ConnectionLimits
+from objstore.server.http.capacity import ConnectionLimits, ConnectionMemory
 from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
@@ -83,13 +82,12 @@ class Listener:
         settings: ListenSettings,
         *,
         tls: ssl.SSLContext | None = None,
-        buffer_bytes: int = sys.maxsize,
     ) -> None:
         self._config = _config_of(app)
         self._without_tls = _config_of(refuse_http)
         self._state = ServerState()
         self._state.connections = _Connections(self._report_count)
-        self._limits = ConnectionLimits(settings, buffer_bytes)
+        self._limits = ConnectionLimits(settings)
         self._tls = tls
         self._handshakes = asyncio.Semaphore(self._limits.handshakes_max)
         self._sockets: list[socket.socket] = []
@@ -186,7 +184,7 @@ class Listener:
             connection.close()
 
     async def _open_tls(self, connection: socket.socket) -> None:
-        """Run only as many handshakes at once as memory allows. A slow one gives way to those that wait."""
+        """Run only as many handshakes at once as memory allows. A slow one is cut if others wait."""
         async with self._handshakes, asyncio.timeout(None) as limit:
             loop = asyncio.get_running_loop()
 
@@ -200,6 +198,7 @@ class Listener:
                     timer = loop.call_later(_SLOW_HANDSHAKE_S, check)
 
             timer = loop.call_later(_SLOW_HANDSHAKE_S, check)
+            memory = ConnectionMemory(self._limits, is_tls=True)
             try:
                 await loop.connect_accepted_socket(
                     self._connection,
@@ -210,6 +209,7 @@ class Listener:
                 )
             finally:
                 timer.cancel()
+                memory.release()
 
     async def _first_byte(self, connection: socket.socket) -> bytes:
         """Peek at the client's first byte. An HTTP method begins with a letter, and a TLS record does not."""

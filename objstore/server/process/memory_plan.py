@@ -1,37 +1,31 @@
-"""How one process divides its memory. It follows the container's limit, because a container that exceeds it is killed."""
+"""The size of one process's memory budget. It follows the container's limit, because a container that exceeds it is killed."""
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from objstore.config.settings import Settings
 from objstore.model.limits import MIB
+from objstore.scheduling.memory import MemoryBudget
 from objstore.server.process.resource_limits import memory_limit, resource_limits
 
-__all__ = ["PEERS_SHARE", "MemoryPlan", "plan_memory"]
+__all__ = ["PEERS_SHARE", "plan_memory"]
 
 _PROCESS_BYTES: Final = 150 * MIB
 """What a process needs whatever it serves: code, caches and jobs."""
 PEERS_SHARE: Final = 1 / 8
-"""The part of a memory limit for the shards that other nodes write and read."""
+"""The part of a memory limit for the shards that other nodes write and read. It is set aside, because two nodes
+whose requests had filled their budgets would wait for each other."""
 _ETCD_BYTES: Final = 48 * MIB
 _LEFT_BYTES_MIN: Final = 64 * MIB
-_REQUESTS_SHARE: Final = 0.45
-_CONNECTIONS_SHARE: Final = 0.35
+_BUDGET_SHARE: Final = 0.8
 """The rest covers errors of the estimates and fragmentation."""
 
 
-class MemoryPlan(NamedTuple):
-    """The bytes for the transfers of requests, and for the buffers of connections."""
-
-    requests_bytes: int
-    connections_bytes: int
-
-
-def plan_memory(settings: Settings) -> MemoryPlan:
+def plan_memory(settings: Settings) -> MemoryBudget:
     """Without a limit, the processes share half of the machine's memory."""
     total = memory_limit() or resource_limits().memory_bytes // 2
     if settings.cluster.join:
         total -= int(total * PEERS_SHARE) + _ETCD_BYTES
     left = max(_LEFT_BYTES_MIN, total // max(1, settings.workers) - _PROCESS_BYTES)
-    return MemoryPlan(int(left * _REQUESTS_SHARE), int(left * _CONNECTIONS_SHARE))
+    return MemoryBudget(int(left * _BUDGET_SHARE))

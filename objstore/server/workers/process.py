@@ -33,7 +33,8 @@ from objstore.observability.metrics import Metrics, ProcessCounts
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
-from objstore.server.client_load import report_to_main
+from objstore.scheduling.memory import BUDGET
+from objstore.server.client_load import report_lanes_to_main, report_to_main
 from objstore.server.http.certificate_watch import reload_certificate
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
@@ -85,6 +86,7 @@ async def _run(
         assignment = await ASSIGNMENT.call(link, None)
         settings = assignment.settings
         configure_logs(settings.log)
+        BUDGET.set(plan_memory(settings))
         process = Process(stack, SystemClock(), Metrics(), Readiness())
         process.supervise_tasks()
         await process.start(partial(_exit_with, link))
@@ -98,9 +100,7 @@ async def _run(
             if listen.tls_cert and listen.tls_key
             else None
         )
-        listener = Listener(
-            app, listen, tls=tls, buffer_bytes=plan_memory(settings).connections_bytes
-        )
+        listener = Listener(app, listen, tls=tls)
         listener.use_clock(process.clock)
         stack.enter_context(closing(channel)).start(listener)
         _register(router, process, listener, lambda: reload_certificate(tls, settings), drained)
@@ -159,6 +159,8 @@ async def _open(
     router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
     report_to_main(router, gateway.scheduler.accounts, context.main, context.name)
+    report = partial(report_lanes_to_main, context.main, context.name)
+    await process.start(partial(gateway.scheduler.follow_limit, report))
     register_iam_wait(router, gateway.directory)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     return gateway.application(stores.settings, NodeEndpoints(context.main)), stores

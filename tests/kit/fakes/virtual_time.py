@@ -26,6 +26,10 @@ class _Loop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._skipped_s
 
+    def spend(self, seconds: float) -> None:
+        """Let time pass while the loop is blocked."""
+        self._skipped_s += seconds
+
     def run_in_executor(
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:

@@ -12,7 +12,6 @@ import pytest
 
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
-from objstore.api.spool import SpoolFile
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.stores import CatalogStore
@@ -23,6 +22,7 @@ from objstore.s3 import xml
 from objstore.s3.cors import Grant
 from objstore.s3.outputs import EmptyOutput
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.scheduling.memory import MemoryBudget
 from objstore.scheduling.ticket import Scheduler
 from objstore.service.identities import Identities, UserEntry
 from objstore.service.ports import Ids
@@ -104,8 +104,7 @@ class Application:
             find_encryption=None,
             hash_pool=self.pool,
             host_id=bytes(range(24)),
-            scheduler=Scheduler(),
-            spools=SpoolFile(),
+            scheduler=Scheduler(MemoryBudget()),
             public_url="https://public.example/",
         )
 

@@ -23,6 +23,7 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced, Scheme
 from objstore.replication import extent_writer
 from objstore.replication import store as store_module
+from objstore.scheduling.memory import MemoryBudget
 from objstore.scheduling.ticket import CURRENT, Scheduler, Ticket
 from objstore.storage.aligned import is_aligned
 from objstore.storage.format import PREFIX_BYTES
@@ -768,18 +769,18 @@ def test_every_shard_goes_past_the_page_cache(world, body, data_id, monkeypatch,
 
 def test_clients_that_do_not_take_their_bytes_cost_a_bounded_sum(world, body, data_id):
     """640 stalled downloads held 1.8 GiB: whoever opens them would end the server."""
-    drives, scheduler = world(Scheme(1, 0), 1), Scheduler(128 * 1024 * 1024)
+    drives, scheduler = world(Scheme(1, 0), 1), Scheduler(MemoryBudget(128 * 1024 * 1024))
 
     async def story():
         async with drives.store(block_bytes=4 * 1024 * 1024) as store:
             extent = await store.write(data_id, 1, body(bytes(6 * 1024 * 1024)))
             downloads, tickets, held = [], [], []
             for _ in range(100):
-                tickets.append(Ticket(scheduler, scheduler.lane_of("one", is_large=True)))
+                tickets.append(Ticket(scheduler, "one", is_large=True))
                 CURRENT.set(tickets[-1])
                 downloads.append(store.read(extent, 0, extent.size))
                 held.append(len(await anext(downloads[-1])))
-                tickets[-1].rest()
+                tickets[-1].end_turn()
             assert held[0] == store_module.READ_PIECE_BYTES
             assert held[-1] < held[0] // 16
             assert sum(held) < scheduler.memory.used_bytes < scheduler.memory.total_bytes // 2

@@ -9,6 +9,7 @@ import random
 import pytest
 
 from objstore.model.limits import KIB, MIB
+from objstore.scheduling.memory import MemoryBudget, Use
 from objstore.scheduling.ticket import Scheduler, Ticket
 
 BUDGET = 64 * MIB
@@ -16,12 +17,12 @@ BLOCK_BYTES_MAX = 12 * MIB
 
 
 def opened(scheduler, tenant):
-    return Ticket(scheduler, scheduler.lane_of(tenant, is_large=True))
+    return Ticket(scheduler, tenant, is_large=True)
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_SEQUENCES", "5"))))
 def test_random_requests_stay_within_the_budget_and_all_end(seed):
-    rng, scheduler, used = random.Random(seed), Scheduler(BUDGET), []
+    rng, scheduler, used = random.Random(seed), Scheduler(MemoryBudget(BUDGET)), []
 
     async def pause():
         used.append(scheduler.memory.used_bytes)
@@ -34,8 +35,9 @@ def test_random_requests_stay_within_the_budget_and_all_end(seed):
             await ticket.reserve(rng.choice([128 * KIB, MIB, 4 * MIB]))
             ticket.try_reserve(rng.randrange(MIB))
             for _ in range(rng.randrange(3)):
-                hold = await ticket.reserve_block(rng.randrange(1, BLOCK_BYTES_MAX), 0)
+                hold = ticket.hold(Use.SERVER)
                 try:
+                    await ticket.take(hold, rng.randrange(1, BLOCK_BYTES_MAX))
                     await pause()
                 finally:
                     hold.release()
@@ -57,7 +59,7 @@ def test_random_requests_stay_within_the_budget_and_all_end(seed):
 
 def test_tenants_that_never_release_leave_memory_for_the_next():
     async def story():
-        scheduler = Scheduler(BUDGET)
+        scheduler = Scheduler(MemoryBudget(BUDGET))
         for tenant in "abcdefghijkl":
             waits = [
                 asyncio.get_running_loop().create_task(opened(scheduler, tenant).reserve(128 * KIB))
@@ -69,6 +71,6 @@ def test_tenants_that_never_release_leave_memory_for_the_next():
             assert not waits[-1].done()
         light = opened(scheduler, "light")
         await light.reserve(MIB)
-        assert (await light.reserve_block(4 * MIB, 4 * MIB)).size == 4 * MIB
+        assert light.hold(Use.SERVER).try_resize(4 * MIB)
 
     asyncio.run(story())

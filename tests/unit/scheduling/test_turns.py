@@ -9,10 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.model.errors import SlowDown
+from objstore.scheduling import fair_queue
 from objstore.scheduling import ticket as ticket_module
-from objstore.scheduling import turns
 from objstore.scheduling.costs import REQUEST_S
+from objstore.scheduling.memory import MemoryBudget
 from objstore.scheduling.ticket import Scheduler, Ticket
+from objstore.tasks import background
+from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 LISTING_S = 16 * REQUEST_S
 
@@ -20,7 +23,7 @@ LISTING_S = 16 * REQUEST_S
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now=1000.0)
-    for module in (turns, ticket_module):
+    for module in (fair_queue, ticket_module):
         monkeypatch.setattr(module, "monotonic", lambda: clock.now)
     return clock
 
@@ -31,28 +34,17 @@ class Client:
     def has_left(self):
         return self.is_gone
 
-    def give_way(self):
+    def shed_if_overloaded(self):
         return self.is_short
 
 
 def opened(scheduler, tenant, *, is_large=False, client=None):
-    return Ticket(scheduler, scheduler.lane_of(tenant, is_large=is_large), client)
+    return Ticket(scheduler, tenant, client, is_large=is_large)
 
 
 async def settle(iterations=200):
     for _ in range(iterations):
         await asyncio.sleep(0)
-
-
-def shared(clock):
-    """Return a scheduler that has recently served two tenants."""
-    scheduler = Scheduler()
-    for tenant in "ab":
-        opened(scheduler, tenant).close()
-    clock.now += 0.2
-    scheduler.lane_of("a", is_large=False)
-    assert scheduler.is_shared
-    return scheduler
 
 
 async def repeat(scheduler, tenant, cost_s, spent, *, is_large=False):
@@ -67,7 +59,7 @@ async def repeat(scheduler, tenant, cost_s, spent, *, is_large=False):
 
 
 def blocked(scheduler, count, client=None):
-    """Fill the window of a lane, and queue requests behind it."""
+    """Fill the server, and queue requests behind it."""
     first = opened(scheduler, "a")
     assert first.try_begin(1.0)
     first.charge(-1.0)
@@ -79,9 +71,9 @@ def blocked(scheduler, count, client=None):
     )
 
 
-def test_shares_follow_cost_and_not_connections(clock):
+def test_shares_follow_cost_and_not_connections():
     async def story():
-        scheduler, spent = shared(clock), Counter()
+        scheduler, spent = Scheduler(MemoryBudget()), Counter()
         loads = [("a", REQUEST_S, False)] * 8 + [("b", REQUEST_S, False)] * 200
         loads += [("b", LISTING_S, True)] * 60 + [("c", LISTING_S, True)] * 60
         async with asyncio.TaskGroup() as group:
@@ -100,14 +92,15 @@ def test_shares_follow_cost_and_not_connections(clock):
 
 
 @pytest.mark.parametrize("light", ["a", "b"])
-def test_a_small_request_does_not_wait_behind_large_ones(clock, light):
+def test_a_small_request_does_not_wait_behind_large_ones(light):
     async def story():
-        scheduler = shared(clock)
+        scheduler = Scheduler(MemoryBudget())
         async with asyncio.TaskGroup() as group:
             tasks = [
                 group.create_task(repeat(scheduler, "a", LISTING_S, Counter(), is_large=True))
                 for _ in range(64)
             ]
+            await settle()
             for _ in range(20):
                 await settle(13)
                 assert scheduler.waiting_count > 50
@@ -122,7 +115,7 @@ def test_a_small_request_does_not_wait_behind_large_ones(clock, light):
 
 def test_a_tenant_alone_has_hundreds_of_requests_in_service():
     async def story():
-        scheduler = Scheduler()
+        scheduler = Scheduler(MemoryBudget())
         tickets = [opened(scheduler, "a") for _ in range(256)]
         await asyncio.gather(*(one.begin(REQUEST_S) for one in tickets))
         assert all(one.step_s for one in tickets)
@@ -132,12 +125,12 @@ def test_a_tenant_alone_has_hundreds_of_requests_in_service():
 
 def test_a_stuck_step_holds_up_its_lane_only_for_a_moment(clock):
     async def story():
-        scheduler = Scheduler()
+        scheduler = Scheduler(MemoryBudget())
         _, _, (waiting,) = blocked(scheduler, 1)
         await settle()
         assert not waiting.done()
         assert opened(scheduler, "b").try_begin(REQUEST_S)
-        clock.now += 1.1
+        clock.now += 5.1
         await waiting
 
     asyncio.run(story())
@@ -150,7 +143,7 @@ def test_a_stuck_step_holds_up_its_lane_only_for_a_moment(clock):
 def test_a_request_waits_before_it_is_rejected(clock, waited_s, is_gone, reason):
     async def story():
         client = Client()
-        first, _, (waiting,) = blocked(Scheduler(), 1, client)
+        first, _, (waiting,) = blocked(Scheduler(MemoryBudget()), 1, client)
         await settle()
         clock.now, client.is_gone = clock.now + waited_s, is_gone
         first.close()
@@ -162,7 +155,7 @@ def test_a_request_waits_before_it_is_rejected(clock, waited_s, is_gone, reason)
 
 def test_the_newest_requests_start_first_while_clients_give_up(clock):
     async def story():
-        scheduler, client, order = Scheduler(), Client(), []
+        scheduler, client, order = Scheduler(MemoryBudget()), Client(), []
         client.is_gone = True
         abandoned = [opened(scheduler, "a", client=client) for _ in range(20)]
         clock.now += 1
@@ -181,7 +174,7 @@ def test_the_newest_requests_start_first_while_clients_give_up(clock):
 
 def test_only_a_lane_with_many_requests_gives_up_the_last_connections():
     async def story():
-        scheduler, client = Scheduler(), Client()
+        scheduler, client = Scheduler(MemoryBudget()), Client()
         client.is_short = True
         tickets = [opened(scheduler, "a", is_large=True, client=client) for _ in range(40)]
         with pytest.raises(SlowDown):
@@ -193,45 +186,16 @@ def test_only_a_lane_with_many_requests_gives_up_the_last_connections():
 
 
 def test_idle_tenants_are_forgotten(clock):
-    scheduler = Scheduler()
-    for number in range(1000):
-        opened(scheduler, str(number)).close()
-    kept = opened(scheduler, "downloading")
-    clock.now += 60
-    assert scheduler.lane_of("downloading", is_large=False) is kept.lane
-    assert len(scheduler._tenants) == 1
-    assert not scheduler.is_shared
-
-
-@pytest.mark.parametrize(("busy", "is_held_back"), [(0.1, False), (1.0, True)])
-def test_a_busy_process_holds_back_the_tenant_that_makes_others_slow(
-    clock, monkeypatch, busy, is_held_back
-):
-    monkeypatch.setattr(turns.machine, "wanted_cpu_s", lambda: busy * clock.now)
-
     async def story():
-        scheduler = shared(clock)
-        for _ in range(50):
-            light, heavy = opened(scheduler, "a"), opened(scheduler, "b")
-            await light.begin(REQUEST_S)
-            await heavy.begin(LISTING_S)
-            clock.now += 0.05
-            light.close()
-            heavy.close()
-        assert (light.lane.is_held_back, heavy.lane.is_held_back) == (False, is_held_back)
-        assert (scheduler.own_windows()["b", "small"] is not None) == is_held_back
+        scheduler = Scheduler(MemoryBudget())
+        for number in range(1000):
+            opened(scheduler, str(number)).close()
+        kept = opened(scheduler, "downloading")
+        async with background(lambda: scheduler.follow_limit(None)):
+            for _ in range(10):
+                await asyncio.sleep(0.1)
+                clock.now += 0.1
+        assert opened(scheduler, "downloading").lane is kept.lane
+        assert len(scheduler._tenants) == 1
 
-    asyncio.run(story())
-
-
-def test_a_process_adopts_the_narrow_window_of_another_until_that_ends(clock):
-    async def story():
-        scheduler = Scheduler()
-        ticket = opened(scheduler, "b")
-        for windows in ({("b", "small"): 0.001}, {}):
-            scheduler.other_windows = windows
-            clock.now += 0.2
-            assert not scheduler.own_windows()
-            assert ticket.lane.is_held_back == scheduler.is_shared == bool(windows)
-
-    asyncio.run(story())
+    run_in_virtual_time(story())

@@ -52,6 +52,7 @@ from objstore.service.objects import ObjectService
 from objstore.service.ports import Call, Ids
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
+from objstore.service.spool import SpoolFile
 from objstore.service.tagging import TaggingService
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
@@ -165,7 +166,7 @@ class World:
         self.pool = pool
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
         self.ingest = Ingest(
-            self.store, CompressionPolicy(control), inline_bytes_max=INLINE_BYTES_MAX
+            self.store, CompressionPolicy(control), SpoolFile(), inline_bytes_max=INLINE_BYTES_MAX
         )
         self.reader = ObjectReader(self.catalog, self.store)
         configurations = ConfigurationService(self.registry, self.control, self.ids)

@@ -8,8 +8,8 @@ import random
 
 import pytest
 
-from objstore.api.spool import Spool, SpoolFile
 from objstore.model.errors import DriveUnavailable
+from objstore.service.spool import Spool, SpoolFile
 
 
 async def drained(spool):

@@ -12,7 +12,7 @@ import os
 import tempfile
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from threading import Lock
@@ -24,8 +24,9 @@ from objstore.lazy_imports import aead, crypto_errors
 from objstore.machine import ThreadPool
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB
+from objstore.replication.body_reader import BodyReader
 
-__all__ = ["Spool", "SpoolFile"]
+__all__ = ["Spool", "SpoolFile", "SpoolingReader"]
 
 T = TypeVar("T")
 
@@ -122,7 +123,7 @@ class Spool:
     def __del__(self) -> None:
         _free(self._pages)
 
-    async def append(self, data: bytes) -> bool:
+    async def append(self, data: bytes | memoryview) -> bool:
         """Add bytes. Return False if they had to stay in memory."""
         self._tail += data
         if len(self._tail) < _PAGE_BYTES:
@@ -144,6 +145,40 @@ class Spool:
             raise DriveUnavailable("the temporary file of an upload cannot be read") from error
         finally:
             _free(pages)
+
+
+class SpoolingReader:
+    """A body whose next block can be collected in a spool, before memory is reserved for it."""
+
+    def __init__(
+        self, body: BodyReader, file: SpoolFile, release_buffers: Callable[[], Awaitable[None]]
+    ) -> None:
+        """`release_buffers` waits until the body's digests no longer need the bytes that have been read."""
+        self.size = body.size
+        self._body, self._release_buffers = body, release_buffers
+        self._spool, self._taken, self._is_ended = Spool(file), b"", False
+
+    async def prefetch(self, size: int) -> bool:
+        """Wait until the next `size` bytes have arrived. Return False if no directory takes them."""
+        while (missing := size - len(self._spool)) > 0 and not self._is_ended:
+            await self._release_buffers()
+            page = memoryview(bytearray(min(missing, _PAGE_BYTES)))
+            count = await self._body.read_into(page)
+            self._is_ended = count < len(page)
+            if not await self._spool.append(page[:count]):
+                return False
+        return True
+
+    async def read_into(self, buffer: memoryview) -> int:
+        filled = 0
+        while filled < len(buffer) and (self._taken or self._spool):
+            data = self._taken or await self._spool.take()
+            count = min(len(data), len(buffer) - filled)
+            buffer[filled : filled + count] = memoryview(data)[:count]
+            filled, self._taken = filled + count, data[count:]
+        if filled == len(buffer) or self._is_ended:
+            return filled
+        return filled + await self._body.read_into(buffer[filled:])
 
 
 def _write(pages: Sequence[_Page], data: bytes) -> None:
