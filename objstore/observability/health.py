@@ -36,7 +36,16 @@ class NodeState(Enum):
 class Readiness:
     """The answer to "may I send requests here?", kept by the node and changed only forwards."""
 
-    __slots__ = ("_checks", "_notices", "_on_drain", "_remote", "state", "step", "tasks")
+    __slots__ = (
+        "_checks",
+        "_notices",
+        "_on_drain",
+        "_remote",
+        "private_notices",
+        "state",
+        "step",
+        "tasks",
+    )
 
     def __init__(self) -> None:
         self.state = NodeState.STARTING
@@ -45,6 +54,8 @@ class Readiness:
         self.tasks = TaskSupervisor(StartupError)
         self._checks: dict[str, Callable[[], str]] = {"tasks": self.tasks.problem}
         self._notices: dict[str, Callable[[], str]] = {}
+        self.private_notices: dict[str, Callable[[], list[str]]] = {}
+        """Warnings that only the health report shows, because they can name buckets and users. These calls block."""
         self._remote: dict[str, Callable[[], bool]] = {}
         self._on_drain: list[Callable[[], None]] = []
 

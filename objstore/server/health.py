@@ -69,6 +69,8 @@ class HealthMonitor(Job):
                 problems=checks.problems, nodes=checks.nodes, fault_tolerance=tolerance
             )
         problems = {**checks.problems, "the background jobs": self._jobs}
+        for name in self._readiness.private_notices:
+            problems[f"the notices on {name}"] = partial(self._notices, name)
         report = await replace(checks, problems=problems, healing=self._healing).report()
         self._health = report.health
         return report
@@ -84,6 +86,10 @@ class HealthMonitor(Job):
             lambda: {state: float(state == self._health) for state in _STATES},
             label="state",
         )
+
+    async def _notices(self, name: str) -> list[Problem]:
+        texts = await asyncio.to_thread(self._readiness.private_notices[name])
+        return [Problem(name=name, text=text) for text in texts]
 
     async def _jobs(self) -> list[Problem]:
         """The errors of jobs can name object keys, so the problem has only the names of the jobs."""
