@@ -30,6 +30,7 @@ __all__ = [
     "VersionId",
     "Zone",
     "is_bucket_name",
+    "is_legacy_bucket_name",
     "is_upload_id",
     "is_version_id",
     "linked_data_id",
@@ -89,6 +90,11 @@ def is_bucket_name(name: str) -> bool:
         and not name.startswith(_RESERVED_PREFIXES)
         and not name.endswith(_RESERVED_SUFFIXES)
     )
+
+
+def is_legacy_bucket_name(name: str) -> bool:
+    """Return whether an imported bucket can keep this name. MinIO and early S3 permitted capitals and underscores."""
+    return name.isascii() and name[:1] != "_" and is_bucket_name(name.lower().replace("_", "a"))
 
 
 def is_upload_id(text: str) -> bool:

@@ -8,7 +8,7 @@ from urllib.parse import unquote_plus
 
 from objstore.model.errors import BadRequestError, InvalidArgument, KeyTooLong
 from objstore.model.limits import KEY_BYTES_MAX
-from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
+from objstore.model.names import BucketName, ObjectKey, VersionId, is_legacy_bucket_name
 from objstore.model.snapshots import parse_snapshot_id
 from objstore.s3.arguments import invalid_argument, parse_version_id
 from objstore.s3.conditional import parse_write_conditions
@@ -63,7 +63,7 @@ def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:
     path, mark, version = value.partition(_VERSION_MARK)
     text = _decoded(path, value).removeprefix("/")
     bucket, _, key = text.partition("/")
-    if not is_bucket_name(bucket):
+    if not is_legacy_bucket_name(bucket):
         raise _refused("Invalid copy source bucket name", value)
     if not key:
         raise _refused("Invalid copy source object key", value)

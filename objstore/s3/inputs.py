@@ -128,6 +128,7 @@ class CreateBucketInput(msgspec.Struct, frozen=True, gc=False):
     ownership: str = ""
     """The object ownership setting; empty if the request has none."""
     acl: str = ""
+    is_imported: bool = False
 
 
 class PutBucketVersioningInput(msgspec.Struct, frozen=True, gc=False):

@@ -16,12 +16,22 @@ from objstore.model.names import VersionId, is_version_id
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.request import Headers
 
-__all__ = ["ETAG", "MERGE_HEADERS", "STATUS_HEADER", "merge_headers", "provenance_of"]
+__all__ = [
+    "ETAG",
+    "LEGACY_NAME_HEADER",
+    "MERGE_HEADERS",
+    "STATUS_HEADER",
+    "VERSION_ID_HEADER",
+    "merge_headers",
+    "provenance_of",
+]
 
 VERSION_ID_HEADER: Final = "x-amz-merge-version-id"
 MTIME_HEADER: Final = "x-amz-merge-mtime"
 ETAG_HEADER: Final = "x-amz-merge-etag"
 STATUS_HEADER: Final = "x-amz-replication-status"
+LEGACY_NAME_HEADER: Final = "x-amz-merge-legacy-name"
+"""Lets root create a bucket whose name has capitals or underscores."""
 MERGE_HEADERS: Final = (VERSION_ID_HEADER, MTIME_HEADER, ETAG_HEADER)
 
 ETAG: Final = re.compile(r"[0-9A-Za-z._-]{0,128}", re.ASCII)

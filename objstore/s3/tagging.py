@@ -42,7 +42,7 @@ _PUNCTUATION: Final = frozenset("+-=._:/@")
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})", re.ASCII)
 
 
-def parse_tagging_header(text: str) -> Tags:
+def parse_tagging_header(text: str, *, is_copied: bool = False) -> Tags:
     """Read `x-amz-tagging` (s3 rule 4.8.2); an empty header means no tags.
 
     Raises `InvalidArgument` for malformed text and duplicates, `InvalidTag` and `TooManyTags` as documents do.
@@ -50,7 +50,7 @@ def parse_tagging_header(text: str) -> Tags:
     pairs = [_split_pair(piece, text) for piece in text.split("&") if piece]
     if len({key for key, _ in pairs}) != len(pairs):
         raise _bad_header(text)
-    return check_object_tags(sorted(pairs))
+    return check_object_tags(sorted(pairs), is_copied=is_copied)
 
 
 def _split_pair(piece: str, text: str) -> tuple[str, str]:
@@ -114,11 +114,16 @@ def _unique(pairs: list[tuple[str, str]]) -> list[tuple[str, str]]:
     return pairs
 
 
-def check_object_tags(pairs: Sequence[tuple[str, str]]) -> Tags:
-    """Return valid tags. Raises `InvalidTag` and `TooManyTags`."""
+def check_object_tags(pairs: Sequence[tuple[str, str]], *, is_copied: bool = False) -> Tags:
+    """Return valid tags. Copied ones can have any printable character, as old releases of MinIO permitted.
+
+    Raises `InvalidTag` and `TooManyTags`.
+    """
     if len(pairs) > OBJECT_TAGS_MAX:
         raise TooManyTags(f"Object tags cannot be greater than {OBJECT_TAGS_MAX}")
-    _check_each(pairs, reserved_text="Your TagKey cannot be prefixed with aws:")
+    _check_each(
+        pairs, reserved_text="Your TagKey cannot be prefixed with aws:", is_copied=is_copied
+    )
     return tuple(pairs)
 
 
@@ -129,22 +134,25 @@ def _checked_for_buckets(pairs: list[tuple[str, str]]) -> Tags:
     return tuple(pairs)
 
 
-def _check_each(pairs: Iterable[tuple[str, str]], *, reserved_text: str) -> None:
+def _check_each(
+    pairs: Iterable[tuple[str, str]], *, reserved_text: str, is_copied: bool = False
+) -> None:
     for key, value in pairs:
-        if not key or not _fits(key, units_max=TAG_KEY_UNITS_MAX):
+        if not key or not _fits(key, units_max=TAG_KEY_UNITS_MAX, is_copied=is_copied):
             raise InvalidTag("The TagKey you have provided is invalid", tag_key=key)
         if key.lower().startswith(_RESERVED_PREFIX):
             raise InvalidTag(reserved_text, tag_key=key)
-        if not _fits(value, units_max=TAG_VALUE_UNITS_MAX):
+        if not _fits(value, units_max=TAG_VALUE_UNITS_MAX, is_copied=is_copied):
             raise InvalidTag(
                 "The TagValue you have provided is invalid", tag_key=key, tag_value=value
             )
 
 
-def _fits(text: str, *, units_max: int) -> bool:
+def _fits(text: str, *, units_max: int, is_copied: bool) -> bool:
     """Return whether the length in UTF-16 code units and the characters are allowed (s3 rule 4.8.1)."""
     if _SIMPLE.fullmatch(text) is not None:
         return len(text) <= units_max
     if len(text.encode("utf-16-le", "surrogatepass")) // 2 > units_max:
         return False
-    return all(character in _PUNCTUATION or category(character)[0] in "LNZ" for character in text)
+    kinds = "LNZMPS" if is_copied else "LNZ"
+    return all(character in _PUNCTUATION or category(character)[0] in kinds for character in text)

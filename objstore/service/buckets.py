@@ -137,7 +137,7 @@ class BucketService:
 
     async def create_bucket(self, call: Call, request: CreateBucketInput) -> CreateBucketOutput:
         """Create a bucket that the caller owns (s3 rule 1.3)."""
-        if not is_bucket_name(request.bucket):
+        if not (is_bucket_name(request.bucket) or (request.is_imported and call.identity.is_root)):
             raise InvalidBucketName(bucket_name=request.bucket)
         ownership = request.ownership or self._ownership
         acl = for_others(request.acl, call.identity.canonical_id)

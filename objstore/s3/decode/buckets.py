@@ -13,7 +13,7 @@ from objstore.model.errors import (
     NotImplementedByStore,
 )
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
-from objstore.model.names import is_bucket_name
+from objstore.model.names import is_bucket_name, is_legacy_bucket_name
 from objstore.model.objects import Tags, Versioning
 from objstore.s3.acl import OWNERSHIPS, acl_of
 from objstore.s3.arguments import invalid_argument
@@ -27,6 +27,7 @@ from objstore.s3.inputs import (
     PreflightInput,
     PutBucketVersioningInput,
 )
+from objstore.s3.merge import LEGACY_NAME_HEADER
 from objstore.s3.minio_extensions import without_extensions
 from objstore.s3.request import Headers, S3Request
 from objstore.s3.tagging import tag_set_of
@@ -75,7 +76,8 @@ def _max_buckets(text: str | None) -> int | None:
 def create_bucket(request: S3Request, document: Element | None) -> CreateBucketInput:
     """Read CreateBucket (s3 rule 1.3); the document is optional and any region's name is taken."""
     name = bucket_of(request)
-    if not is_bucket_name(name):
+    is_imported = LEGACY_NAME_HEADER in request.headers and is_legacy_bucket_name(name)
+    if not (is_imported or is_bucket_name(name)):
         raise InvalidBucketName(bucket_name=name)
     headers = request.headers
     refusals.refuse(headers, refusals.ACCESS_HEADERS)
@@ -85,7 +87,7 @@ def create_bucket(request: S3Request, document: Element | None) -> CreateBucketI
         raise refusals.not_implemented(_NAMESPACE)
     acl = acl_of(headers)
     location, tags = _configuration(document)
-    return CreateBucketInput(name, location, tags, has_lock, ownership=ownership, acl=acl)
+    return CreateBucketInput(name, location, tags, has_lock, ownership, acl, is_imported)
 
 
 def _is_lock_enabled(headers: Headers) -> bool:

@@ -6,6 +6,7 @@ from objstore.model.objects import SystemMetadata, Tags, UserMetadata
 from objstore.s3.acl import FOR_OWNER_OF_BUCKET, acl_of
 from objstore.s3.encryption import encryption_request
 from objstore.s3.inputs import NewObject
+from objstore.s3.merge import VERSION_ID_HEADER
 from objstore.s3.metadata import redirect_location, system_metadata, user_metadata
 from objstore.s3.object_lock import lock_of
 from objstore.s3.request import Headers
@@ -36,7 +37,9 @@ def new_object(
         system, user = SystemMetadata(website_redirect_location=redirect_location(headers)), ()
     tags: Tags = ()
     if takes_tags and "x-amz-tagging" in headers:
-        tags = parse_tagging_header(headers["x-amz-tagging"])
+        tags = parse_tagging_header(
+            headers["x-amz-tagging"], is_copied=VERSION_ID_HEADER in headers
+        )
     return NewObject(
         system=system,
         user=user,

@@ -28,7 +28,7 @@ def validate(command: Command) -> None:
     elif isinstance(command, CreateUpload):
         _validate_record(command.upload)
     elif isinstance(command, UpdateAttributes):
-        check_object_tags(command.tags or ())
+        check_object_tags(command.tags or (), is_copied=True)
     elif isinstance(command, SetTags) and command.acl is None:
         check_object_tags(command.tags)
 
@@ -49,4 +49,4 @@ def _validate_record(record: ObjectVersion | Upload) -> None:
     if record.user:
         check_user_metadata(record.user)
     if record.tags:
-        check_object_tags(record.tags)
+        check_object_tags(record.tags, is_copied=True)
