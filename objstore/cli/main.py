@@ -26,11 +26,14 @@ from objstore.cli.output import echo_response, json_result
 from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
-from objstore.config.volumes import STORE_NAME, store_directories
+from objstore.config.volumes import concerns_minio, store_directories
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from objstore.cli.swap.start import OpenNode
+    from objstore.model.targets import Target
 
 __all__ = [
     "SECTIONS",
@@ -120,7 +123,7 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": "serve status top healthcheck version server minio install-minio cleanup-minio",
+    "Run": "serve status top healthcheck version server minio install-minio review-minio cleanup-minio",
     "Buckets": "bucket search share watch import lifecycle compression report target warehouse",
     "Access": "user key policy access account ldap limit",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
@@ -145,6 +148,7 @@ _LAZY_COMMANDS: Final = {
     "cluster": "cluster.commands",
     "compression": "admin.compression",
     "import": "importing",
+    "review-minio": "swap.review",
     "install-minio": "minio",
     "reports": "admin.reports",
     "restore": "backup",
@@ -233,11 +237,15 @@ def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
 
 
 def run_node(
-    settings: Settings, open_with: OpenNode | None = None, *, ignore_etags: bool = False
+    settings: Settings,
+    open_with: OpenNode | None = None,
+    *,
+    ignore_etags: bool = False,
+    targets: Sequence[Target] = (),
 ) -> int:
     """Serve until a signal arrives, and return the exit code. `open_with` replaces the default way to open the node.
 
-    `ignore_etags` applies to an in-place import from MinIO.
+    `ignore_etags` and `targets` apply to an in-place import from MinIO.
     """
     if settings.storage.dirs and not machine.is_linux():
         import platform  # noqa: PLC0415 - see the module docstring
@@ -254,10 +262,10 @@ def run_node(
     from objstore.server.serve import run  # noqa: PLC0415
 
     open_here = open_with or partial(open_node, clock=SystemClock())
-    if any(directory.name == STORE_NAME for directory in settings.storage.dirs):
+    if any(settings.storage.import_minio or concerns_minio(one) for one in settings.storage.dirs):
         from objstore.cli.swap.start import open_imported  # noqa: PLC0415
 
-        open_here = partial(open_imported, open_here, ignore_etags=ignore_etags)
+        open_here = partial(open_imported, open_here, ignore_etags=ignore_etags, targets=targets)
     with startup_errors_logged(settings.log):
         return run(settings, open_here, announce=announce, started_s=_STARTED_S)
 

@@ -24,6 +24,7 @@ from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
 from objstore.config.settings import Settings
 from objstore.config.sources import load_settings, with_volumes
+from objstore.config.volumes import concerns_minio
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
 
@@ -45,7 +46,7 @@ a bucket for each empty directory in a volume. OBJSTORE_* variables take precede
 lists the variables that were ignored.
 
 With OBJSTORE_IMPORT_MINIO=true, the first start on the volumes of a standalone MinIO imports its data, and leaves its files
-unchanged. `objstore-node cleanup-minio DIR` removes them later.
+unchanged. `objstore-node review-minio DIR` is its dry run, and `objstore-node cleanup-minio DIR` removes those files later.
 
 \b
 Examples:
@@ -66,7 +67,7 @@ class Translation(NamedTuple):
     """Where to store the cluster secret, if it has to be derived from the root keys."""
     targets: Sequence[Target] = ()
     notices: Sequence[str] = ()
-    """Banner lines about the storage classes."""
+    """Banner lines about the storage classes and MinIO's stored settings."""
 
 
 class _Command(click.Command):
@@ -106,14 +107,42 @@ def server(volumes: tuple[str, ...], **options: Any) -> int:
     translation = translate(volumes, options, os.environ)
     prepare_start(translation.settings, "server")
     open_node = partial(open_translated, translation, clock=SystemClock())
-    return run_node(translation.settings, open_node, ignore_etags=options["no_compat"])
+    return run_node(
+        translation.settings,
+        open_node,
+        ignore_etags=options["no_compat"],
+        targets=translation.targets,
+    )
 
 
 def translate(
     volumes: Sequence[str], options: Mapping[str, Any], environ: Mapping[str, str]
 ) -> Translation:
     """Translate the command line and the environment, without writing anything. Raises `StartupError`."""
-    variables = MinioVariables(environ)
+    translation = _translate(volumes, options, environ, {})
+    directories = translation.settings.storage.dirs
+    if not any(map(concerns_minio, directories)):
+        return translation
+    from objstore.cli.swap.settings import carried_settings  # noqa: PLC0415 - for imported stores only
+
+    if not (stored := carried_settings(directories)):
+        return translation
+    try:
+        translation = _translate(volumes, options, environ, stored)
+    except StartupError as error:
+        step = "MinIO has stored this setting; set a variable of that name to override it"
+        raise StartupError(*error.causes, next_step=step) from error
+    notice = f"From MinIO    stored settings, which backups omit: {', '.join(sorted(stored))}"
+    return translation._replace(notices=[*translation.notices, notice])
+
+
+def _translate(
+    volumes: Sequence[str],
+    options: Mapping[str, Any],
+    environ: Mapping[str, str],
+    stored: Mapping[str, str],
+) -> Translation:
+    variables = MinioVariables(environ, stored)
     variables.require_supported()
     variables.text("MINIO_OPTS")  # `_Command` has parsed it.
     certs_dir = options.get("certs_dir") or variables.certs_dir()

@@ -247,6 +247,9 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
         for folder, has_files in islice(
             foreign_directories(path, is_shared=has_buckets).items(), 3
         ):
+            if has_minio_data(folder):
+                yield f"dirs: MinIO's data is in {folder}. To import it, name that directory, and set OBJSTORE_IMPORT_MINIO=true"
+                return
             if has_files and any("xl.meta" in names for *_, names in islice(os.walk(folder), 100)):
                 yield (
                     f"dirs: {path} has MinIO's objects, but not its hidden directory .minio.sys. Restore that, or start objstore "

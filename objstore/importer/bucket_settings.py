@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import re
 from functools import partial
 from typing import Final
 
 from objstore.importer.bucket_lifecycle import translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
+from objstore.importer.bucket_translations import (
+    translate_notification,
+    translate_quota,
+    translate_tags,
+)
 from objstore.importer.records import BucketSource, Setting
 from objstore.importer.remote import RemoteBucket
-from objstore.importer.retry import Retry
+from objstore.importer.retry import Retry, is_outage
 from objstore.model.key_ids import key_name, names_default_key
+from objstore.outbound.errors import OutboundError
 from objstore.policy.document import compile_bucket_policy
 from objstore.s3.xml import document, tag
 
@@ -45,6 +52,9 @@ _KEY_ID: Final = re.compile(rb"<KMSMasterKeyID>([^<]*)</KMSMasterKeyID>")
 async def read_setting(bucket: BucketSource, name: str) -> Setting | None:
     """Like `BucketSource.document`, but a document that configures nothing counts as absent."""
     found = await bucket.document(name)
+    if found and name == "quota":  # The response also has the usage.
+        limits = "".join(re.findall(r"<(?:Bytes|Objects)>\d+</\w+>", found.body.decode()))
+        return Setting(document("QuotaConfiguration", limits) if limits else b"")
     return found and (found if _CONTENT[name] in found.body.partition(b"<!--")[0] else Setting())
 
 
@@ -58,7 +68,7 @@ async def translated_setting(
     source: BucketSource, destination: RemoteBucket, name: str, retry: Retry
 ) -> Setting | None:
     """Read a configuration of the source for the destination. Raises `ItemError` or `ObjstoreError` if it has no equivalent."""
-    found = await read_setting(source, name)
+    found = await (_minio_quota(source, retry) if name == "quota" else read_setting(source, name))
     if found is None or not found.body:
         return found
     is_minio = found.server.startswith("MinIO")
@@ -66,6 +76,12 @@ async def translated_setting(
         body, warnings = translate_lifecycle(found.body, is_minio=is_minio)
     elif name == "encryption":
         body, warnings = await _with_usable_key(found.body, destination, retry)
+    elif name == "quota":
+        body, warnings = translate_quota(found.body)
+    elif name == "tagging" and is_minio:
+        body, warnings = translate_tags(found.body)
+    elif name == "notification" and not isinstance(source, RemoteBucket):
+        body, warnings = translate_notification(found.body, await _targets(destination, retry))
     elif name == "policy":
         may_be_public = is_minio or await _may_be_public(source)
         body, warnings = translate_policy(
@@ -86,6 +102,26 @@ async def translated_setting(
     else:
         return found
     return found._replace(body=body, warnings=tuple(warnings))
+
+
+async def _minio_quota(source: BucketSource, retry: Retry) -> Setting | None:
+    """A running MinIO has quotas only in its admin API, which the source's keys or a proxy may not permit."""
+    if not isinstance(source, RemoteBucket):
+        return await source.document("quota")
+    path, query = b"admin/v3/get-bucket-quota", {"bucket": source.name}
+    try:
+        response = await retry(partial(source.client.request, "GET", "minio", path, query=query))
+    except OutboundError as error:
+        if is_outage(error):
+            raise
+        return None if error.status == 403 else Setting()
+    return Setting(response.body if response.body.startswith(b"{") else b"")
+
+
+async def _targets(destination: RemoteBucket, retry: Retry) -> list[str]:
+    request = partial(destination.client.request, "GET", "_", b"api/v1/targets")
+    response = await retry(partial(request, query={"probe": "false"}))
+    return [one["name"] for one in json.loads(response.body)["targets"]]
 
 
 async def _may_be_public(bucket: BucketSource) -> bool:

@@ -8,27 +8,30 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from objstore.config.minio.classification import Effect, rule_for
 from objstore.importer.bucket_policy import denials_of
 from objstore.importer.bucket_settings import LOCK_ENABLED, read_setting, translated_setting
 from objstore.importer.bucket_sharing import first_expiry, first_exposed_key, first_other_key
 from objstore.importer.journal import Journal
-from objstore.importer.options import ImportOptions
+from objstore.importer.options import ImportOptions, MinioDrives
 from objstore.importer.records import BucketSource, ItemError, Setting
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report, display_text
 from objstore.importer.retry import Retry, is_outage
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
+from objstore.model.names import is_bucket_name
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
 from objstore.policy.document import ANONYMOUS_SID
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
+from objstore.s3.merge import LEGACY_NAME_HEADER
 from objstore.s3.xml import document, tag
 
 __all__ = ["BucketSetup", "inspect_bucket"]
 
 _MANUAL: Final = ("notification", "replication", "logging", "requestPayment")
-"""These refer to targets or accounts of the source's environment."""
+"""These refer to targets or accounts of the source's environment. A running source also still sends its own events."""
 _AFTER_OBJECTS: Final = (
     *("object-lock", "lifecycle", "ownershipControls", "publicAccessBlock", "policy"),
     *("cors", "tagging", "website", *_MANUAL),
@@ -36,6 +39,12 @@ _AFTER_OBJECTS: Final = (
 """Default retention would also lock older versions, and lifecycle rules would act on incomplete histories."""
 _DEFAULTS: Final = ("encryption", "ownershipControls", "publicAccessBlock")
 """A new bucket can already have these."""
+_EMPTY: Final = {
+    "object-lock": LOCK_ENABLED,
+    "notification": document("NotificationConfiguration", ""),
+    "quota": document("QuotaConfiguration", ""),
+}
+"""These are removed with a PUT."""
 _WITHDRAWN: Final = "withdrawn"
 _VERSIONING_OPTIONS: Final = {
     r"<ExcludedPrefixes>\s*<Prefix>([^<]*)": "the excluded prefix {} is not imported, so overwrites there keep versions",
@@ -92,11 +101,16 @@ class BucketSetup:
             await self._copy_versioning(self.source)
             await self._enable_lock(self.source)
         await self._copy_all(("encryption",))
+        if isinstance(self.options.source, MinioDrives) and self.options.source.is_in_place:
+            # Those of an earlier attempt would reject the remaining objects, or announce them as new.
+            for name in filter(self._note, ("quota", "notification")):
+                await self._write(name, Setting())
 
     async def after_objects(self) -> None:
         self._other_key = self._other_key or None  # Clients may have written during the copy.
         self._translations = {name: one for name, one in self._translations.items() if not one}
         await self._copy_all(_AFTER_OBJECTS)
+        await self._copy_all(("quota",) if self.report.is_from_minio else ())
 
     async def _withdraw_if_outdated(self, name: str) -> tuple[bytes, bytes]:
         """Remove imported rules or grants that the source has changed, so that they do not apply to the objects of this pass.
@@ -213,7 +227,8 @@ class BucketSetup:
         copied, *written = self._note(name).split(" ")
         if _digest(wanted) == copied and not (copied and await self._is_undone(name, written)):
             return
-        if name in _MANUAL:
+        rule, is_stopped = rule_for(f"bucket {name}"), isinstance(self.options.source, MinioDrives)
+        if name in _MANUAL and not (is_stopped and rule.effect is Effect.CARRIED):
             self._warn(
                 f"its {name} configuration is not imported: it refers to the source's environment; set it up again"
             )
@@ -271,7 +286,8 @@ class BucketSetup:
             effect = (
                 ", so neither its Allow nor its Deny statements apply" if name == "policy" else ""
             )
-            self._fail(f"its {name} configuration is not imported{effect}: {error}")
+            reason = f"its {name} configuration is not imported{effect}: {error}"
+            self.report.fail_setting(self.destination.name, reason)
 
     async def _present(self, name: str) -> Setting:
         found = await read_setting(self.destination, name) if self._exists else None
@@ -290,14 +306,19 @@ class BucketSetup:
         )
 
     async def _write(self, name: str, setting: Setting) -> None:
-        if name == "object-lock" and not setting.body:
-            setting = Setting(LOCK_ENABLED)
+        setting = setting if setting.body else Setting(_EMPTY.get(name, b""))
         await self._send("PUT" if setting.body else "DELETE", name, setting)
 
     async def _send(self, method: str, name: str, setting: Setting) -> None:
         if self.options.dry_run:
             return
         headers = content_md5(setting.body)
+        if (
+            not (name or is_bucket_name(self.destination.name))
+            and self.source
+            and self.source.name == self.destination.name
+        ):
+            headers[LEGACY_NAME_HEADER] = "true"
         if setting.minimum_size:
             headers[MINIMUM_SIZE_HEADER] = setting.minimum_size
         request = partial(self.destination.client.request, method, self.destination.name)

@@ -51,6 +51,10 @@ class IamImport:
             context.report,
         )
         self._admin, self._export = AdminClient(context, client), export
+        for kind, old, new in export.rename_invalid():
+            self._report.warn(
+                "", b"", f"{kind} {old}: IAM does not permit this name, so it becomes {new}"
+            )
         expired = {
             name
             for name, one in export.svcaccts.items()
@@ -88,16 +92,25 @@ class IamImport:
         for (kind, names), write in zip(self._names.items(), writers, strict=True):
             for name in names:
                 with self._reporting(kind, name):
-                    # An LDAP identity cannot be left out, so its writer blocks it.
-                    if kind not in self._external and (cause := self._export.obstacle(kind, name)):
-                        raise ItemError(cause)
-                    await write(name)
+                    await self._write(kind, name, write)
                 if (kind, name) in self._failed and self._note(kind, name):
                     with self._reporting(kind, name):
                         await self._revoke(kind, name)
         await self._remove_missing(*self._external, "group", "policy")
         await self._list_unknown()
         return not self._failed
+
+    async def _write(self, kind: Kind, name: str, write: Callable[[str], Awaitable[None]]) -> None:
+        # An LDAP identity cannot be left out, so its writer blocks it.
+        if kind not in self._external and (cause := self._export.obstacle(kind, name)):
+            raise ItemError(cause)
+        try:
+            await write(name)
+        except OutboundError as error:
+            is_unusable = error.status in (400, 404) and self._export.is_disabled(kind, name)
+            if not is_unusable or await self._admin.find(kind, name) is not None:
+                raise
+            self._warn(kind, name, f"it had no access, and is left out: {error}")
 
     async def _choose_ldap_entities(self) -> None:
         """Import the policies of DNs if the destination has LDAP, and report all other external identities."""
@@ -157,6 +170,8 @@ class IamImport:
                 raise ItemError(_EXISTS)
             self._record("policy", name, _CLAIMED)
             await self._admin.put("add-canned-policy", document, name=name)
+            self._warn("policy", name, *warnings_for(exported))
+        elif self._options.overwrite and not is_free:
             self._warn("policy", name, *warnings_for(exported))
         if self._may_replace("policy", name):
             self._record("policy", name, _digest(grants(document)))
@@ -270,7 +285,7 @@ class IamImport:
                 cause = f"its LDAP user {user} is missing, is disabled or has no policy"
                 self._warn(kind, name, f"it is skipped because {cause}")
                 return
-            self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
+        self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
         self._record(kind, name, _digest(state))
 
     async def _compare(
@@ -368,7 +383,7 @@ class IamImport:
 
     def _fail(self, kind: Kind, name: str, reason: str) -> None:
         self._failed.add((kind, name))
-        self._report.fail("", b"", f"{kind} {name}: {reason}")
+        self._report.fail_setting("", f"{kind} {name}: {reason}")
 
     def _warn(self, kind: Kind, name: str, *reasons: str) -> None:
         for reason in reasons:

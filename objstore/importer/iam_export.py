@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
+import re
 import zipfile
 import zlib
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -89,6 +92,21 @@ class IamExport(msgspec.Struct):
         getattr(self, table)[name] = placeholders.get(table, PolicyMapping())
         self.obstacles.setdefault(table, {})[name] = reason
 
+    def rename_invalid(self) -> list[tuple[str, str, str]]:
+        """Give policies and groups the names that IAM permits. Return the kind and both names of each that has changed."""
+        new = {"policy": _new_names(self.policies), "group": _new_names(self.groups)}
+        for kind, names in new.items():
+            for table in _TABLES[kind]:
+                for entries in (getattr(self, table), self.obstacles.get(table, {})):
+                    entries.update(
+                        {names[old]: entries.pop(old) for old in names if old in entries}
+                    )
+        for mappings in (self.user_mappings, self.group_mappings, self.stsuser_mappings):
+            for one in mappings.values():
+                if new["policy"].keys() & one.names:
+                    one.policy = ",".join(new["policy"].get(name, name) for name in one.names)
+        return [(kind, *pair) for kind, names in new.items() for pair in names.items()]
+
     def obstacle(self, kind: str, name: str) -> str:
         """Return why the records of an entity cannot be used, or an empty string."""
         for table in _TABLES[kind]:
@@ -112,6 +130,13 @@ class IamExport(msgspec.Struct):
         is_blocked = any(self.groups[name].status == "disabled" for name in self.groups_of(user))
         return "disabled" if is_blocked else self.users[user].status
 
+    def is_disabled(self, kind: str, name: str) -> bool:
+        """Return whether this is a user or service account whose key opens nothing."""
+        if kind == "service account":
+            account = self.svcaccts[name]
+            return account.status == "off" or self.is_disabled("user", account.parent)
+        return kind == "user" and name in self.users and self.status_of(name) == "disabled"
+
     def external_users(self) -> dict[str, list[str]]:
         """Return the policies of LDAP and OIDC users."""
         others = {name: one for name, one in self.user_mappings.items() if name not in self.users}
@@ -125,6 +150,18 @@ class IamExport(msgspec.Struct):
     def _existing(self, mapping: PolicyMapping | None) -> list[str]:
         """MinIO keeps mappings to deleted policies, which have no effect."""
         return sorted(self.policies.keys() & mapping.names) if mapping else []
+
+
+def _new_names(names: Iterable[str]) -> dict[str, str]:
+    """IAM ignores case, so lower case keeps its name. The digest prevents collisions, also with the policy claims of tokens."""
+    taken, new = set[str](), {}
+    for name in sorted(names, key=lambda one: (one != "consoleAdmin", one.swapcase())):
+        valid = re.sub(r"[^\w+=,.@-]", "-", name, flags=re.ASCII)[:128]
+        if valid != name or name.lower() in taken:
+            digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()
+            new[name] = f"{valid[:119]}-{digest[:8]}"
+        taken.add(name.lower())
+    return new
 
 
 def read_export(file: Path | BinaryIO) -> IamExport:

@@ -53,8 +53,10 @@ class MinioDrives:
 
     paths: tuple[Path, ...]
     secrets: Secrets
-    adopted_settings: tuple[str, ...] = ()
-    """The subsystems of MinIO's configuration that the caller has taken over."""
+    is_in_place: bool = False
+    """The destination has no clients yet, and takes over MinIO's settings."""
+    is_trial: bool = False
+    """Objects are listed but not copied, so MinIO may be running."""
 
     def __str__(self) -> str:
         return " ".join(sorted(map(str, self.paths)))

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -22,6 +22,8 @@ from objstore.model.import_progress import (
 )
 
 __all__ = ["Report", "describe", "display_text"]
+
+_CHANGES_MAX: Final = 100
 
 
 class Report:
@@ -45,6 +47,10 @@ class Report:
         self.outage = ""
         """The last failure that an unavailable or full server caused."""
         self.differences = Counter[Difference]()
+        self.changes: list[str] = []
+        """The first warnings about what will behave differently at the destination."""
+        self.failed_settings = 0
+        """The failures of single identities and bucket configurations, which cost no object."""
         self.shows_all = False
         """Whether to print every failure, and not only the first ones."""
         self.show = show
@@ -72,6 +78,7 @@ class Report:
         self._shown_before, self._shown = self._shown, set()
         self.differences.clear()
         self._warned.clear()
+        self.changes, self.failed_settings = [], 0
         if self._path is None:
             yield
             return
@@ -112,13 +119,22 @@ class Report:
         more = {"differences": differences} if differences else {}
         self._note("failure", failure, self.progress.failed, **more)
 
-    def warn(self, bucket: str, key: bytes, reason: str, version_id: str = "") -> None:
+    def fail_setting(self, bucket: str, reason: str) -> None:
+        self.failed_settings += 1
+        self.fail(bucket, b"", reason)
+
+    def warn(
+        self, bucket: str, key: bytes, reason: str, version_id: str = "", *, lasts: bool = True
+    ) -> None:
+        """A warning without a key describes a change in behavior, unless `lasts` is false."""
         self.warnings += 1
-        self._note(
-            "warning",
-            ImportFailure(bucket, display_text(key), version_id, _valid(reason)),
-            self.warnings,
-        )
+        item = ImportFailure(bucket, display_text(key), version_id, _valid(reason))
+        if lasts and not key and len(self.changes) <= _CHANGES_MAX:
+            is_full = len(self.changes) == _CHANGES_MAX
+            self.changes.append(
+                "the import's report has more warnings" if is_full else describe(item)[:TEXT_MAX]
+            )
+        self._note("warning", item, self.warnings)
 
     def warn_of_tags(self, bucket: str) -> None:
         self.warn_once(bucket, "the source denies access to tags, so they are unverified")

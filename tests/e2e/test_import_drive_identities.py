@@ -16,9 +16,10 @@ from objstore.api.minio.encryption import derive_key, encrypt
 from objstore.clock import SystemClock
 from objstore.importer.iam_export import read_export
 from objstore.importer.iam_policies import grants, is_stock
-from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.configuration import bucket_documents
 from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.installation import open_installation
+from objstore.importer.minio.settings import server_warnings
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint

@@ -56,14 +56,17 @@ from objstore.iceberg.metadata.stored import decompressed, served
 from objstore.iceberg.state import decode_state, encode_state
 from objstore.importer.bucket_lifecycle import rules_of, translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
+from objstore.importer.bucket_translations import (
+    translate_notification,
+    translate_quota,
+    translate_tags,
+)
 from objstore.importer.iam_export import read_export
 from objstore.importer.iam_policies import converted as converted_policy
 from objstore.importer.listing import parse_page
 from objstore.importer.minio import s2, xlmeta
 from objstore.importer.minio.configuration import (
     bucket_documents,
-    server_warnings,
-    stored_compression,
 )
 from objstore.importer.minio.drives import parse_format
 from objstore.importer.minio.encryption import ObjectKey, unseal
@@ -71,6 +74,7 @@ from objstore.importer.minio.highwayhash import bitrot_hash
 from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.objects import checksum_headers
 from objstore.importer.minio.plain import parse_fs_json
+from objstore.importer.minio.settings import feature_warnings, server_warnings
 from objstore.importer.options import Secrets
 from objstore.importer.records import ItemError
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
@@ -883,7 +887,14 @@ def fuzz_minio_system_files(data: bytes) -> None:
     stored = {_text(path): content}
     files = SimpleNamespace(secrets=_MINIO_SECRETS, read=stored.get, paths=lambda _: iter(stored))
     server_warnings(files)
-    stored_compression(files)
+    feature_warnings(files)
+    for translate in (
+        translate_quota,
+        translate_tags,
+        lambda text: translate_notification(text, ["webhook-_"]),
+    ):
+        with suppress(ItemError, ObjstoreError):
+            translate(content)
     with suppress(ItemError):
         bucket_documents(files, "locked")
     with suppress(ItemError):

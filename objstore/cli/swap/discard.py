@@ -44,5 +44,5 @@ def finish_discarding(directories: Sequence[Path]) -> None:
 
 def _entries(directory: Path) -> list[Path]:
     with suppress(OSError):
-        return list(directory.iterdir())
+        return [path for path in directory.iterdir() if path.name != "lost+found"]
     return []

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -18,19 +19,20 @@ import msgspec
 import structlog
 
 from objstore.cli.swap.discard import discard
+from objstore.cli.swap.notes import OUTCOME, SETTINGS, Outcome
 from objstore.cli.swap.process import JOURNAL_NAME, ImportJob, Message, run_importer
 from objstore.cli.swap.record import ImportRecord, load_record, report_file, save_record
+from objstore.cli.swap.settings import MinioSettings
 from objstore.cli.swap.space import needed_bytes, require_space
 from objstore.cli.swap.survey import fingerprints, stamp, total
 from objstore.clock import SystemClock
 from objstore.cluster.control.keys import STRIP_SLASHES_KEY
 from objstore.config.addresses import Address
-from objstore.config.settings import ListenSettings, Settings
+from objstore.config.settings import ListenSettings, LogSettings, Settings, StorageSettings
 from objstore.config.sockets import bind
 from objstore.config.volumes import has_minio_data, volume_of
 from objstore.importer.minio.activity import require_stopped
-from objstore.importer.minio.configuration import stored_compression
-from objstore.importer.minio.installation import open_installation
+from objstore.importer.minio.installation import Installation, open_installation
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.report import describe
 from objstore.model.import_progress import ImportProgress
@@ -38,42 +40,98 @@ from objstore.model.plural import counted
 from objstore.model.sizes import format_size
 from objstore.model.startup import StartupError
 from objstore.model.stored_form import CompressionSetting
+from objstore.model.targets import Target
 from objstore.observability.health import Readiness
+from objstore.observability.logs import configure_logs
 from objstore.outbound.s3 import S3Endpoint
+from objstore.server.environment_targets import register_environment_targets
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
 from objstore.service.compression_policy import CompressionPolicy
 from objstore.tasks import background
 
-__all__ = ["import_volumes"]
+__all__ = ["import_volumes", "try_import"]
 
 _LOG_EVERY_TICKS: Final = 5
 
 _log = structlog.get_logger("objstore.import")
 
 
-async def import_volumes(settings: Settings, readiness: Readiness, *, ignore_etags: bool) -> None:
+@dataclass(frozen=True, slots=True)
+class _Source:
+    drives: MinioDrives
+    installation: Installation
+    settings: MinioSettings
+    targets: Sequence[Target]
+
+
+async def import_volumes(
+    settings: Settings, readiness: Readiness, targets: Sequence[Target], *, ignore_etags: bool
+) -> None:
     """Start or resume the import, and record its end. Raises `StartupError`."""
     volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
     require_stopped(volumes)
-    before, drives = stamp(volumes), MinioDrives(volumes, Secrets.from_environment())
+    before = stamp(volumes)
     readiness.step = "checking the free space for the import from MinIO"
     _log.info("minio_import_started", volumes=[*map(str, volumes)], step=readiness.step)
-    installation = await asyncio.to_thread(open_installation, drives)
-    _require_all_volumes(volumes, installation.gaps)
-    require_space(settings, await total(needed_bytes(settings, installation.sizes())))
-    buckets = tuple(installation.buckets())
+    source = await asyncio.to_thread(_open_source, settings, targets)
+    source.settings.require_decided()
+    await _require_space(settings, source)
+    buckets = tuple(source.installation.buckets())
     found = tuple(await fingerprints(volumes, buckets))
-    source = ImportRecord(
-        buckets=buckets, fingerprints=found, stamp=before, installation=installation.id
+    record = ImportRecord(
+        buckets=buckets, fingerprints=found, stamp=before, installation=source.installation.id
     )
     readiness.step = "importing from MinIO"
-    compression = await asyncio.to_thread(stored_compression, installation)
-    while cause := await _attempt(
-        settings, readiness, drives, source, compression, ignore_etags=ignore_etags
-    ):
+    while cause := await _attempt(settings, readiness, source, record, ignore_etags=ignore_etags):
         _log.warning("minio_import_restarted", cause=cause)
         await asyncio.to_thread(discard, settings.storage.dirs)
+
+
+async def try_import(settings: Settings, targets: Sequence[Target]) -> tuple[list[str], list[str]]:
+    """Import all but the objects into a temporary store. Return the differences, and what would stop the real import."""
+    source, errors = _open_source(settings, targets), list[StartupError]()
+    for check in (
+        asyncio.to_thread(source.settings.require_decided),
+        _require_space(settings, source),
+    ):
+        try:
+            await check
+        except StartupError as error:
+            errors.append(error)
+    log = LogSettings(log_level="error")
+    configure_logs(log)
+    with tempfile.TemporaryDirectory() as folder:
+        trial = replace(settings, log=log, storage=StorageSettings(dirs=(Path(folder, "store"),)))
+        async with _private_server(trial, targets) as (_, endpoint):
+            volumes, report = [*map(str, source.drives.paths)], f"{folder}/report.jsonl"
+            job = ImportJob(volumes, source.drives.secrets, endpoint, report, is_trial=True)
+            last = await run_importer(job, lambda _: None)
+    obstacles = [f"{'; '.join(one.causes)}. Next step: {one.next_step}" for one in errors]
+    obstacles += map(describe, last.progress.failures)
+    if more := last.progress.failed - len(last.progress.failures):
+        obstacles.append(counted(more, "more failure"))
+    return source.settings.differences() + last.changes, obstacles
+
+
+def _open_source(settings: Settings, targets: Sequence[Target]) -> _Source:
+    volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
+    drives = MinioDrives(volumes, Secrets.from_environment())
+    installation = open_installation(drives)
+    _require_all_volumes(volumes, installation.gaps)
+    return _Source(drives, installation, MinioSettings(volumes), targets)
+
+
+async def _require_space(settings: Settings, source: _Source) -> None:
+    """The estimate with compression reads samples, so it is made only if the data would not fit without."""
+    sizes, fixed = source.installation.sizes, settings.storage.fixed_compression
+    try:
+        require_space(settings, await total(needed_bytes(settings, sizes(CompressionSetting()))))
+    except StartupError:
+        compression = msgspec.structs.replace(source.settings.compression(), **fixed)
+        if not compression.is_enabled:
+            raise
+        require_space(settings, await total(needed_bytes(settings, sizes(compression))))
 
 
 def _require_all_volumes(volumes: Sequence[Path], gaps: list[str]) -> None:
@@ -95,34 +153,37 @@ def _require_all_volumes(volumes: Sequence[Path], gaps: list[str]) -> None:
 async def _attempt(
     settings: Settings,
     readiness: Readiness,
-    drives: MinioDrives,
-    source: ImportRecord,
-    compression: CompressionSetting,
+    source: _Source,
+    record: ImportRecord,
     *,
     ignore_etags: bool,
 ) -> str:
     """Finish the import, or return why the store of an earlier attempt must be discarded."""
-    async with _private_server(settings) as (node, endpoint):
-        earlier, report = await load_record(node.control), report_file(settings.storage.dirs)
+    drives, directories = source.drives, settings.storage.dirs
+    async with _private_server(settings, source.targets) as (node, endpoint):
+        earlier, report = await load_record(node.control), report_file(directories)
         if earlier and earlier.finished_at:
             return ""
-        if earlier and (cause := _obstacle(earlier, source, report)):
+        if earlier and (cause := _obstacle(earlier, record, report)):
             return cause
         report.parent.mkdir(mode=0o700, exist_ok=True)
-        await save_record(node.control, source)
+        await save_record(node.control, record)
         await node.control.put(STRIP_SLASHES_KEY, b"")
-        await CompressionPolicy(node.control).set_default(compression)
+        await CompressionPolicy(node.control).set_default(source.settings.compression())
         volumes = [*map(str, drives.paths)]
         job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags)
         last = await _run(job, readiness)
-        if stamp(drives.paths) != source.stamp:
+        if stamp(drives.paths) != record.stamp:
             cause = "MinIO has used the volumes during the import"
             raise StartupError(cause, next_step="stop MinIO, and start the server again")
         failed = last.progress.failed
         if failed and not settings.storage.import_minio_accept_failures:
             raise _failure_error(last.progress, report)
+        SETTINGS.write(directories, source.settings.carried())
+        differences = source.settings.differences() + last.changes
+        OUTCOME.write(directories, Outcome(differences, last.failed_settings))
         result = {"finished_at": node.clock.now(), "failed": failed, "unverified": last.unverified}
-        await save_record(node.control, msgspec.structs.replace(source, **result))
+        await save_record(node.control, msgspec.structs.replace(record, **result))
     _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)
     return ""
 
@@ -139,11 +200,14 @@ def _obstacle(earlier: ImportRecord, source: ImportRecord, report: Path) -> str:
 
 
 @asynccontextmanager
-async def _private_server(settings: Settings) -> AsyncIterator[tuple[Node, S3Endpoint]]:
+async def _private_server(
+    settings: Settings, targets: Sequence[Target]
+) -> AsyncIterator[tuple[Node, S3Endpoint]]:
     """Configured buckets are left to the real start, which does not change those that were imported."""
     listen = ListenSettings(console_address="")
     private = replace(settings, workers=1, listen=listen, s3=replace(settings.s3, buckets=()))
     async with open_node(private, clock=SystemClock()) as node:
+        await register_environment_targets(node.targets, targets, is_standalone=True)
         listener, sockets = Listener(node.app, listen), bind(Address("127.0.0.1", 0))
         url = f"http://127.0.0.1:{sockets[0].getsockname()[1]}"
         keys = node.root_keys.access_key, node.root_keys.secret_key.reveal()

@@ -1,22 +1,19 @@
-"""MinIO's files in a volume: which they are, whether they have changed, and their removal. Everything here blocks."""
+"""MinIO's files in a volume: which they are, and their fingerprint. Everything here blocks."""
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 from typing import Final
 
 import xxhash
 
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME
-from objstore.storage.publish import sync_directory
 
-__all__ = ["begin_removal", "file_hashes", "minio_files", "remove", "walk"]
+__all__ = ["bucket_folders", "compared_files", "file_hash", "is_plain", "minio_files", "walk"]
 
 _ERASURE_FILE: Final = re.compile(r"/(xl\.meta(\.bkp)?|[0-9a-f-]{36}/part\.\d+(\.meta)?)$")
 _SETTINGS_FILE: Final = re.compile(
@@ -40,44 +37,29 @@ def minio_files(volume: Path, buckets: Sequence[str]) -> Iterator[os.DirEntry[st
         yield from _files(volume / name)
 
 
-def file_hashes(volume: Path, buckets: Sequence[str]) -> Iterator[int]:
-    """Yield the terms whose sum is the fingerprint of a drive. It survives `chown`, and a copy that keeps modification times."""
+def compared_files(volume: Path, buckets: Sequence[str]) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield the relative paths of the files that a fingerprint covers, with their status."""
     volume = volume.absolute()
     for entry in minio_files(volume, buckets):
-        name = entry.path.removeprefix(f"{volume}/")
-        top, _, rest = name.partition("/")
+        top, _, rest = entry.path.removeprefix(f"{volume}/").partition("/")
         if top in buckets or _SETTINGS_FILE.match(rest):
             with suppress(OSError):
-                status = entry.stat()
-                text = f"{name} {status.st_size} {status.st_mtime_ns // 10**9}"
-                yield xxhash.xxh32_intdigest(os.fsencode(text))
+                yield f"{top if top in buckets else MINIO_NAME}/{rest}", entry.stat()
 
 
-def begin_removal(volumes: Iterable[Path]) -> None:
-    """Mark the drives as checked, so that an interrupted removal can resume although their fingerprints have changed."""
-    for volume in volumes:
-        (volume / MINIO_NAME).rename(volume / REMOVING_NAME)
-        sync_directory(volume)
-
-
-def remove(volume: Path, buckets: Sequence[str]) -> None:
-    """Remove MinIO's files, and the directories that this leaves empty. Raises `OSError`."""
-    for entry in _object_files(volume, buckets):
-        Path(entry).unlink()
-    for folder in _bucket_folders(volume, buckets):
-        for path in chain(map(Path, walk(folder)), [folder]):
-            with suppress(OSError):
-                path.rmdir()
-    shutil.rmtree(volume / REMOVING_NAME)
+def file_hash(name: str, status: os.stat_result) -> int:
+    """Return a term of the fingerprint of a drive. It survives `chown`, and a copy that keeps modification times."""
+    text = f"{name} {status.st_size} {status.st_mtime_ns // 10**9}"
+    return xxhash.xxh32_intdigest(os.fsencode(text))
 
 
 def _object_files(volume: Path, buckets: Sequence[str]) -> Iterator[os.DirEntry[str]]:
-    is_plain = _is_plain(volume)
-    for folder in _bucket_folders(volume, buckets):
-        yield from (one for one in _files(folder) if is_plain or _ERASURE_FILE.search(one.path))
+    takes_all = is_plain(volume)
+    for folder in bucket_folders(volume, buckets):
+        yield from (one for one in _files(folder) if takes_all or _ERASURE_FILE.search(one.path))
 
 
-def _bucket_folders(volume: Path, buckets: Sequence[str]) -> list[Path]:
+def bucket_folders(volume: Path, buckets: Sequence[str]) -> list[Path]:
     return [volume / name for name in buckets if not os.path.islink(volume / name)]  # noqa: PTH114 - never raises
 
 
@@ -85,7 +67,7 @@ def _files(folder: Path) -> Iterator[os.DirEntry[str]]:
     return (entry for entry in walk(folder) if entry.is_file(follow_symlinks=False))
 
 
-def _is_plain(volume: Path) -> bool:
+def is_plain(volume: Path) -> bool:
     """Return whether the drive has the plain-file layout, in which every file of a bucket is an object."""
     for name in (MINIO_NAME, REMOVING_NAME):
         with suppress(OSError):

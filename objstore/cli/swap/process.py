@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import Thread
@@ -38,7 +38,8 @@ class ImportJob(msgspec.Struct, frozen=True):
     secrets: Secrets
     destination: S3Endpoint
     report: str
-    ignore_etags: bool
+    ignore_etags: bool = False
+    is_trial: bool = False
 
 
 class Message(msgspec.Struct, frozen=True):
@@ -47,6 +48,9 @@ class Message(msgspec.Struct, frozen=True):
     progress: ImportProgress
     unverified: int
     text: str
+    changes: list[str] = []
+    """Only in the last message."""
+    failed_settings: int = 0
 
 
 class _OwnStore(Location):
@@ -89,14 +93,18 @@ def _main() -> None:
     Thread(target=_exit_with_server, daemon=True).start()
     from objstore.importer.run import run_import  # noqa: PLC0415 - the server does not need it
 
-    def send(text: str = "") -> None:
-        message = Message(report.progress, report.size_only, text)
+    def send(text: str = "", changes: Sequence[str] = ()) -> None:
+        message = Message(
+            report.progress, report.size_only, text, [*changes], report.failed_settings
+        )
         sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
         sys.stdout.buffer.flush()
 
     report = Report(Path(job.report), (), send)
     options = ImportOptions(
-        source=MinioDrives(tuple(map(Path, job.volumes)), job.secrets, ("compression",)),
+        source=MinioDrives(
+            tuple(map(Path, job.volumes)), job.secrets, is_in_place=True, is_trial=job.is_trial
+        ),
         destination=_OwnStore(job.destination),
         journal=Path(job.report).with_name(JOURNAL_NAME),
         ignore_etags=job.ignore_etags,
@@ -111,7 +119,7 @@ def _main() -> None:
         report.progress.error = report.progress.error or report.outage[:TEXT_MAX]
     except (StartupError, OSError) as error:
         report.progress.error = str(error).replace("\n", "; ")
-    send()
+    send(changes=report.changes)
 
 
 def _exit_with_server() -> None:

@@ -47,7 +47,8 @@ def require_space(settings: Settings, needed: int) -> None:
     """Raise `StartupError` unless each filesystem can take the shares of its drives, and keep its reserve."""
     storage, causes = settings.storage, []
     filesystems = defaultdict[int, list[Path]](list)
-    for volume in filter(os.path.isdir, map(volume_of, storage.dirs)):
+    places = (one if os.access(one, os.F_OK) else volume_of(one) for one in storage.dirs)
+    for volume in filter(os.path.isdir, places):
         filesystems[volume.stat().st_dev].append(volume)
     for volumes in filesystems.values():
         usage = usage_of(volumes[0], storage.reserve_bytes or None)
@@ -58,7 +59,9 @@ def require_space(settings: Settings, needed: int) -> None:
                 f"and a reserve of {format_size(usage.reserve_bytes)}, but has {format_size(usage.free_bytes)} free"
             )
     if causes:
+        places_text = " and at ".join(map(str, storage.dirs))
         raise StartupError(
             *causes,
-            next_step="enlarge the volumes, or start objstore on other ones and run `objstore-node import DIR --to URL`",
+            next_step=f"enlarge the volumes, or mount a second, empty volume at {places_text}, or make that a symbolic link to "
+            "an empty directory with enough space, and start again. For text and logs, MINIO_COMPRESSION_ENABLE=on can be enough",
         )

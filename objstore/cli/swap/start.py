@@ -1,30 +1,29 @@
-"""The start of a store that is beside MinIO's files: imports them once, and reports on them at every later start."""
+"""The start of a store that is beside MinIO's files: imports them once, and from then on reports on them."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import structlog
 from msgspec.structs import replace
 
+from objstore.cli.output import suggest
 from objstore.cli.swap.discard import finish_discarding
-from objstore.cli.swap.record import (
-    ImportRecord,
-    inspect_store,
-    load_record,
-    report_file,
-    save_record,
-)
-from objstore.cli.swap.survey import fingerprints, stamp
+from objstore.cli.swap.findings import NOT_IMPORTED, Finding, Findings
+from objstore.cli.swap.notes import ACKNOWLEDGED, OUTCOME, SETTINGS, Outcome
+from objstore.cli.swap.record import ImportRecord, load_record, save_record
+from objstore.cli.swap.state import IMPORT_REFUSALS, START_REFUSALS, State, read_state, refuse
 from objstore.config.settings import Settings
-from objstore.config.volumes import has_minio_data, volume_of
+from objstore.config.text import printable
+from objstore.config.volumes import has_store, volume_of
 from objstore.model.errors import ObjstoreError
-from objstore.model.plural import counted
 from objstore.model.startup import StartupError
+from objstore.model.targets import Target
 from objstore.observability.health import Readiness
 from objstore.server.node import Node
 from objstore.tasks import background
@@ -33,11 +32,12 @@ __all__ = ["OpenNode", "open_imported"]
 
 OpenNode = Callable[[Settings, Readiness], AbstractAsyncContextManager[Node]]
 
-_COMPARE_S: Final = 1.0
-"""How long a start waits for the comparison of MinIO's files. After that, only the log gets the result."""
-_OUTDATED: Final = (
-    "MinIO has written to the volumes since the import, and objstore does not have those changes"
-)
+_COMPARE_S: Final = 2.0
+"""How long a start waits for the comparison of MinIO's files, and the shortest pause between two comparisons."""
+_PAUSE_FACTOR: Final = 100
+_SHOWN_MAX: Final = 10
+_EMPTY: Final = "this is a new, empty store, because the imported one was missing from the volumes; check the mounts"
+_EVENTS: Final = {NOT_IMPORTED: "minio_wrote_after_import", "INCOMPLETE": "minio_import_incomplete"}
 
 _log = structlog.get_logger("objstore.import")
 
@@ -49,73 +49,98 @@ async def open_imported(
     readiness: Readiness,
     *,
     ignore_etags: bool,
+    targets: Sequence[Target] = (),
 ) -> AsyncIterator[Node]:
     """Open the node once its import has finished. Raises `StartupError`."""
+    directories = settings.storage.dirs
     try:
-        await _import_if_due(settings, readiness, ignore_etags=ignore_etags)
+        state = await asyncio.to_thread(_require_startable, settings)
+        if state in (State.MINIO, State.IMPORTING):
+            from objstore.cli.swap.importing import import_volumes  # noqa: PLC0415 - only this start needs it
+
+            await import_volumes(settings, readiness, targets, ignore_etags=ignore_etags)
     except (OSError, ObjstoreError) as error:
         cause = f"the import from MinIO cannot be checked or finished: {error}"
         raise StartupError(cause, next_step="check the drives, and start again") from error
     async with open_node(settings, readiness) as node:
-        if (record := await load_record(node.control)) is None:
-            yield node
-            return
-        if not record.finished_at:  # Only the open store reads a majority of its copies.
-            raise _unfinished_error()
-        notices, is_compared = [*node.notices], asyncio.Event()
-        volumes = [*map(volume_of, settings.storage.dirs)]
-        if record.failed:
-            report = report_file(settings.storage.dirs)
-            gap = f"the import from MinIO was accepted with {counted(record.failed, 'failure')}; see {report}"
-            _log.warning("minio_import_incomplete", cause=gap)
-            notices.append(f"INCOMPLETE    {gap}")
-
-        is_removable = not (record.failed or record.unverified or settings.cluster.join)
-
-        async def compare() -> None:
-            if await _is_outdated(node, record, volumes):
-                _log.warning("minio_wrote_after_import", cause=_OUTDATED)
-                notices.append(f"NOT IMPORTED  {_OUTDATED}")
-            elif any(map(has_minio_data, volumes)) and is_removable:
-                notices.append(
-                    "Imported      from MinIO; the command cleanup-minio removes its files"
-                )
-            is_compared.set()
-
-        async with background(compare):
+        record = await load_record(node.control)
+        if record and not record.finished_at:  # Only the open store reads a majority of its copies.
+            refuse(START_REFUSALS, State.IMPORTING, directories)
+        if state is State.BLANK:
+            OUTCOME.write(directories, Outcome([_EMPTY]))
+        findings, is_compared = Findings(directories, record or ImportRecord()), asyncio.Event()
+        shown = partial(_shown, findings, settings)
+        if not settings.cluster.join:  # There, no command could acknowledge them.
+            readiness.private_notices["minio"] = lambda: [one.text for one in shown()]
+        async with background(partial(_watch, node, directories, findings, record, is_compared)):
             with suppress(TimeoutError):
                 await asyncio.wait_for(is_compared.wait(), _COMPARE_S)
-            yield replace(node, notices=tuple(notices))
+            lines = await asyncio.to_thread(shown) or _summary(settings, findings)
+            notices = (printable(f"{one.label:<14}{one.text}") for one in lines)
+            yield replace(node, notices=(*node.notices, *notices))
 
 
-async def _import_if_due(settings: Settings, readiness: Readiness, *, ignore_etags: bool) -> None:
+def _require_startable(settings: Settings) -> State:
+    """Raises `StartupError` if the server can neither import nor serve."""
     directories, is_cluster = settings.storage.dirs, bool(settings.cluster.join)
-    await asyncio.to_thread(finish_discarding, directories)
-    record, buckets = await asyncio.to_thread(inspect_store, directories)
-    has_source = any(has_minio_data(volume_of(one)) for one in directories)
-    is_due = not record.finished_at if record else has_source and not (buckets or is_cluster)
-    if not is_due:
-        return
-    if is_cluster or not settings.storage.import_minio:
-        raise _unfinished_error()
-    from objstore.cli.swap.importing import import_volumes  # noqa: PLC0415 - only this start needs it
-
-    await import_volumes(settings, readiness, ignore_etags=ignore_etags)
+    finish_discarding(directories)
+    state, _ = read_state(directories)
+    if is_cluster and state is not State.IMPORTING:  # A cluster has the record in etcd.
+        return State.OTHER_STORE
+    may_import = settings.storage.import_minio and not is_cluster
+    refuse(IMPORT_REFUSALS if may_import else START_REFUSALS, state, directories)
+    return state
 
 
-def _unfinished_error() -> StartupError:
-    return StartupError(
-        "the volumes have no record of a finished import from MinIO",
-        next_step="to resume the import, start a standalone server on all of them with OBJSTORE_IMPORT_MINIO=true",
-    )
+def _shown(findings: Findings, settings: Settings) -> list[Finding]:
+    found, directories = findings.unacknowledged(), settings.storage.dirs
+    if settings.cluster.join or not found:
+        return found
+    volumes = (one if has_store(volume_of(one)) else volume_of(one) for one in directories)
+    command = suggest("review-minio", *(one.absolute() for one in volumes), acknowledge=True)
+    more = f" and {len(found) - _SHOWN_MAX} more" if len(found) > _SHOWN_MAX else ""
+    hint = Finding("", f"to list and accept these findings{more}, run on the server: {command}")
+    return [*found[:_SHOWN_MAX], hint]
 
 
-async def _is_outdated(node: Node, record: ImportRecord, volumes: Sequence[Path]) -> bool:
-    """Walk the drives only if MinIO has run since the last comparison."""
-    now = await asyncio.to_thread(stamp, volumes)
-    if now == record.stamp:
-        return record.is_outdated
-    is_outdated = not (await fingerprints(volumes, record.buckets)).issubset(record.fingerprints)
-    with suppress(ObjstoreError):  # The next start compares again.
-        await save_record(node.control, replace(record, stamp=now, is_outdated=is_outdated))
-    return is_outdated
+def _summary(settings: Settings, findings: Findings) -> list[Finding]:
+    if settings.cluster.join or findings.change:
+        return []
+    if findings.state() is State.IMPORTED:
+        return [Finding("Imported", "from MinIO; the command cleanup-minio removes its files")]
+    if findings.state() is State.OTHER_STORE and settings.storage.import_minio:
+        return [
+            Finding(
+                "IGNORED", "OBJSTORE_IMPORT_MINIO: the volumes have a store, and nothing to import"
+            )
+        ]
+    return []
+
+
+async def _watch(
+    node: Node,
+    directories: Sequence[Path],
+    findings: Findings,
+    record: ImportRecord | None,
+    is_compared: asyncio.Event,
+) -> None:
+    """Follow the volumes for a hundredth of the time, because files can arrive while the server runs."""
+    logged = list[Finding]()
+    while True:
+        started_s = node.clock.monotonic_s()
+        await findings.compare()
+        found = await asyncio.to_thread(findings.unacknowledged)
+        for one in (one for one in found if one not in logged):
+            _log.warning(_EVENTS.get(one.label, "minio_difference"), cause=one.text)
+        logged = found
+        for note in (SETTINGS, OUTCOME, ACKNOWLEDGED):
+            await asyncio.to_thread(note.repair, directories)
+        compared = record and replace(
+            record, stamp=findings.stamp, is_outdated=bool(findings.change)
+        )
+        if compared and compared != record:
+            with suppress(ObjstoreError):  # The next start compares again.
+                await save_record(node.control, record := compared)
+        took_s = (node.clock.monotonic_s() - started_s) * is_compared.is_set()
+        is_compared.set()
+        await asyncio.sleep(max(_COMPARE_S, _PAUSE_FACTOR * took_s))

@@ -38,7 +38,7 @@ def _provider(variables: MinioVariables, suffix: str) -> OidcSettings:
 
     if not (text("CONFIG_URL") and text("CLIENT_ID")):
         raise StartupError(f"set both {_PREFIX}CONFIG_URL{suffix} and {_PREFIX}CLIENT_ID{suffix}")
-    if text("VENDOR"):
+    if text("VENDOR") not in ("", "off"):
         raise StartupError(
             f"{_PREFIX}VENDOR{suffix} is not supported: objstore does not ask Keycloak for removed users, "
             "so their sessions last until they expire",

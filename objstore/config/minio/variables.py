@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from objstore.config.kms import parse_secret_keys
+from objstore.config.minio.classification import Effect, Rule, rule_for
 from objstore.config.quantities import parse_duration
 from objstore.config.settings import Secret
 from objstore.config.sources import first_line, is_service_link
@@ -17,7 +18,7 @@ from objstore.config.text import decode, plain, unquoted
 from objstore.model.key_ids import KEY_NAME_RULE, is_key_name
 from objstore.model.startup import StartupError
 
-__all__ = ["SWITCHES", "MinioVariables", "parse_env_file"]
+__all__ = ["SWITCHES", "MinioVariables", "is_default", "parse_env_file"]
 
 _SECRETS: Final = Path("/run/secrets")
 """A relative name in a `_FILE` variable refers to a Docker secret."""
@@ -33,61 +34,56 @@ _OFF: Final = frozenset({"off", "false", "no", "0", "disabled"})
 SWITCHES: Final = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
 _METRICS_AUTH: Final = {"": "", "jwt": "all", "public": "none"}
 _ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
-_KMS_VARIABLES: Final = frozenset(
-    {"MINIO_KMS_SECRET_KEY", "MINIO_KMS_SECRET_KEY_FILE", "MINIO_KMS_AUTO_ENCRYPTION"}
+_COMMENTED: Final = re.compile(r"""("[^"]*"|'[^']*'|(?!\s*["']).*?)\s+#.*""")
+_CREDENTIAL: Final = re.compile(
+    r"(?!MINIO_KMS_|.*_FILE$).*(PASSWORD|SECRET|TOKEN|ROOT_USER|ACCESS_KEY)"
 )
-"""The supported exceptions from `_PROTECTIONS`."""
-_PROTECTIONS: Final = {
-    **dict.fromkeys(
-        ("MINIO_KMS_", "MINIO_SSE_"),
-        "objstore cannot use KES or MinIO KMS; set OBJSTORE_VAULT_ADDRESS to keep master keys in Vault, "
-        "or MINIO_KMS_SECRET_KEY to keep them in the store",
-    ),
-    "MINIO_IDENTITY_OPENID_JWKS_": "set MINIO_IDENTITY_OPENID_CONFIG_URL instead",
-    "MINIO_IAM_JWKS_": "set MINIO_IDENTITY_OPENID_CONFIG_URL instead",
-    "MINIO_IDENTITY_LDAP_SRV_RECORD_NAME": "list the servers in MINIO_IDENTITY_LDAP_SERVER_ADDR, separated by commas",
-    "MINIO_IDENTITY_LDAP_USERNAME_": "use a lookup account and MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER",
-    "MINIO_IDENTITY_TLS_": "objstore has no client certificate authentication",
-    "MINIO_IDENTITY_PLUGIN_": "objstore has no authentication plugins",
-    **dict.fromkeys(
-        ("MINIO_POLICY_PLUGIN_", "MINIO_POLICY_OPA_", "MINIO_IAM_OPA_"),
-        "objstore has no authorization plugins",
-    ),
-    "MINIO_AUDIT_": "objstore has no audit targets; set OBJSTORE_AUDIT_LOG to a file or `-` instead",
-    "MINIO_WORM": "objstore has no WORM mode",
-}
-"""By name prefix: protection that objstore would not provide, and the alternative."""
+"""MinIO takes a trailing comment as part of the value. A credential keeps it, because clients have it in that form."""
 
 
 def parse_env_file(text: str) -> dict[str, str]:
-    """Parse `NAME=value` lines, with optional `export` and quotes. Raises `ValueError`, which never shows a value."""
+    """Parse `NAME=value` lines, with optional `export`, quotes and comments.
+
+    Raises `ValueError`, which never shows a value.
+    """
     variables = {}
     for number, line in enumerate(map(plain, text.split("\n")), 1):
-        if not line or line.startswith("#"):
+        if not line or line.startswith(("#", ";")):
             continue
         found = _ASSIGNMENT.fullmatch(line)
         if found is None:
             raise ValueError(f"line {number} is not NAME=value")
-        value = plain(found[2])
+        commented = not _CREDENTIAL.match(found[1]) and _COMMENTED.fullmatch(found[2])
+        value = plain(commented[1] if commented else found[2])
         # MinIO removes matching outer quotes, whatever is between them.
         is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
         variables[found[1]] = value[1:-1] if is_quoted else value
     return variables
 
 
-class MinioVariables:
-    """The `MINIO_*` variables of a process. All methods raise `StartupError` for invalid values."""
+def is_default(name: str, value: str) -> bool:
+    """Return whether a setting with this value changes nothing."""
+    word = unquoted(value).lower()
+    return ("on" if word in _ON else "off" if word in _OFF else word) in (
+        "",
+        *rule_for(name).defaults,
+    )
 
-    def __init__(self, environ: Mapping[str, str]) -> None:
-        self._used = {"MINIO_CONFIG_ENV_FILE"}
+
+class MinioVariables:
+    """The `MINIO_*` variables of a process, which override MinIO's `stored` settings. All methods raise `StartupError` for invalid values."""
+
+    def __init__(self, environ: Mapping[str, str], stored: Mapping[str, str] | None = None) -> None:
+        self._used = {"MINIO_CONFIG_ENV_FILE", *(stored or ())}
         self._given = _relevant(environ)
         if name := self._given.get("MINIO_CONFIG_ENV_FILE"):
             try:
-                stored = parse_env_file(decode(Path(name).read_bytes()))
+                in_file = parse_env_file(decode(Path(name).read_bytes()))
             except (OSError, ValueError) as error:
                 cause = error.strerror if isinstance(error, OSError) else error
                 raise StartupError(f"MINIO_CONFIG_ENV_FILE: cannot read {name}: {cause}") from error
-            self._given = _relevant({**environ, **stored})
+            self._given = _relevant({**environ, **in_file})
+        self._given = {**(stored or {}), **self._given}
 
     def __bool__(self) -> bool:
         return bool(self._given)
@@ -169,15 +165,20 @@ class MinioVariables:
         """Return the variables that nothing has read so far."""
         return sorted(self._given.keys() - self._used)
 
+    def in_effect(self) -> dict[str, Rule]:
+        """Return the variables that change MinIO's behavior, with their rules."""
+        return {
+            name: rule_for(name)
+            for name, value in sorted(self._given.items())
+            if not (is_default(name, value) or self.is_disabled(name))
+        }
+
     def _unsupported(self) -> Iterator[str]:
-        for name, value in sorted(self._given.items()):
-            if name in _KMS_VARIABLES:
-                continue
-            prefix = next(filter(name.startswith, _PROTECTIONS), None)
-            if prefix and unquoted(value).lower() not in _OFF and not self.is_disabled(name):
-                yield f"{name} is not supported: {_PROTECTIONS[prefix]}"
-        if not self.is_on("MINIO_API_ROOT_ACCESS"):
-            yield "MINIO_API_ROOT_ACCESS=off is not supported: the root keys cannot be disabled"
+        self.is_on("MINIO_API_ROOT_ACCESS")  # Rejects other values.
+        for name, rule in self.in_effect().items():
+            if rule.effect is Effect.PROTECTING:
+                value = "=off" if "on" in rule.defaults else ""
+                yield f"{name}{value} is not supported: {rule.note}"
         if self.text("MINIO_PROMETHEUS_AUTH_TYPE").lower() not in _METRICS_AUTH:
             yield "MINIO_PROMETHEUS_AUTH_TYPE must be `jwt` or `public`"
 
@@ -186,7 +187,7 @@ class MinioVariables:
         switches = {
             other.partition("_ENABLE")[::2]: unquoted(value).lower()
             for other, value in self._given.items()
-            if "_ENABLE" in other
+            if "_ENABLE" in other and not other.endswith("_ENABLE_HTTP2")
         }
         matching = [key for key in switches if name.startswith(key[0]) and name.endswith(key[1])]
         return bool(matching) and switches[max(matching, key=lambda key: len(key[1]))] in _OFF

@@ -64,7 +64,8 @@ class StorageSettings:
     import_minio: bool = per_node(
         Kind.FLAG,
         "If the directories are the volumes of a stopped, standalone MinIO, create the store beside MinIO's files and import "
-        "them before serving. This happens once, and does not change MinIO's files.",
+        "them before serving. This happens once, and does not change MinIO's files. The server refuses directories that have "
+        "neither MinIO's data nor a store.",
         default=False,
         flag="",
     )

@@ -11,8 +11,9 @@ import msgspec
 
 from objstore.importer.iam_export import Group, IamExport, PolicyMapping, ServiceAccount, User
 from objstore.importer.iam_policies import MINIO_POLICIES
-from objstore.importer.minio.configuration import SystemFiles, decode_json, server_settings
+from objstore.importer.minio.configuration import SystemFiles, decode_json
 from objstore.importer.minio.encryption import decrypt_config
+from objstore.importer.minio.settings import stored_settings
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.model.distinguished_names import is_dn
@@ -35,9 +36,9 @@ _RECORD: Final = re.compile(
 _ENABLED: Final = ("", "on", "enabled")
 _BY_HAND: Final = "create it at the destination"
 _EXTERNAL: Final = {
-    "etcd": "MinIO kept them in etcd; export them from the running MinIO, and use --iam",
+    "MINIO_ETCD_ENDPOINTS": "MinIO kept them in etcd; export them from the running MinIO, and use --iam",
     **dict.fromkeys(
-        ("policy_plugin", "policy_opa"),
+        ("MINIO_POLICY_PLUGIN_URL", "MINIO_POLICY_OPA_URL"),
         "a policy plugin, not their policies, decided their access; create them at the destination",
     ),
 }
@@ -62,15 +63,17 @@ class _Claims(msgspec.Struct, rename="camel"):
     role_arn: Any = None
 
 
-def read_identities(files: SystemFiles) -> IamExport:
+def read_identities(files: SystemFiles, *, needs_settings: bool = False) -> IamExport:
     """Single records that cannot be used are in `IamExport.obstacles`. Raises `ItemError` if none can be used safely."""
     export = IamExport(policies=dict(MINIO_POLICIES))
     records = [found for path in files.paths("config/iam/") if (found := _RECORD.fullmatch(path))]
     try:
-        settings = server_settings(files) if records else set()
+        settings = set(stored_settings(files))
     except ItemError as error:
+        if not (records or needs_settings):
+            return export
         raise ItemError(f"MinIO's config.json, which can restrict access: {error}") from error
-    for name in sorted(settings & _EXTERNAL.keys()):
+    for name in sorted(settings & _EXTERNAL.keys()) if records else ():
         raise ItemError(_EXTERNAL[name])
     for found in records:
         path, table = found[0], str(found.lastgroup)
@@ -88,12 +91,12 @@ def _apply_settings(export: IamExport, settings: set[str]) -> None:
     """Reject the keys whose records overstate their access."""
     external = (*export.external_users(), *export.external_groups())
     # Variables can also configure LDAP. Attachments to DNs are then its only trace.
-    if "identity_ldap" in settings or any(map(is_dn, external)):
+    if "MINIO_IDENTITY_LDAP_SERVER_ADDR" in settings or any(map(is_dn, external)):
         for name in list(export.users):
             export.reject(
                 "users", name, f"MinIO used LDAP, which can disable its own users; {_BY_HAND}"
             )
-    if "api root_access" in settings:
+    if "MINIO_API_ROOT_ACCESS" in settings:
         for name, account in list(export.svcaccts.items()):
             if account.parent not in export.users and not is_dn(account.parent):
                 export.svcaccts[name] = msgspec.structs.replace(account, status="off")

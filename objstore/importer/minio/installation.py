@@ -20,6 +20,7 @@ from objstore.importer.records import ItemError
 from objstore.importer.report import display_text
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
+from objstore.model.stored_form import CompressionSetting
 from objstore.replication import isal
 
 __all__ = ["Installation", "KeyState", "open_installation"]
@@ -114,11 +115,11 @@ class Installation:
                 state.findings.append(Finding(key, str(error), record.version_id))
         return state
 
-    def sizes(self) -> Iterator[int]:
-        """Yield the uncompressed size of every readable version."""
+    def sizes(self, compression: CompressionSetting) -> Iterator[int]:
+        """Yield the size that every readable version will have at the destination."""
         for bucket in self._buckets:
             for state in self.listing(bucket):
-                yield from (one.version.size for one in state.versions.values())
+                yield from (one.stored_size(compression) for one in state.versions.values())
 
     def read(self, path: str) -> bytes | None:
         state = self.find(MINIO_NAME, path.encode(errors="surrogateescape"))

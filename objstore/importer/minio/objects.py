@@ -1,6 +1,7 @@
 """A stored version as MinIO would serve it: its listing entry, its headers, and its decrypted and decompressed body.
 
-A body is verified by its authentication tags if it is encrypted, by its ETag if that is an MD5 digest, or else by bitrot hashes.
+A body is verified by its authentication tags if it is encrypted, by the checksums of its blocks if it is compressed, by its ETag
+if that is an MD5 digest, or else by bitrot hashes. In old releases, the ETag of a compressed body is that of the stored bytes.
 """
 
 from __future__ import annotations
@@ -10,9 +11,11 @@ import hashlib
 import re
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 from urllib.parse import parse_qsl
 
+from objstore.compression.frames import compress_frame
 from objstore.importer.listing import etag_of, lock_of, tags_of
 from objstore.importer.minio import s2
 from objstore.importer.minio.encryption import ObjectKey, plain_size, unseal
@@ -21,10 +24,12 @@ from objstore.importer.minio.xlmeta import START_MINIO
 from objstore.importer.options import Secrets
 from objstore.importer.records import DAMAGED, VERIFIED, DamageError, ItemError, Version
 from objstore.model.limits import GIB, PART_BYTES_MIN
+from objstore.model.stored_form import CompressionSetting
 
 __all__ = ["StoredObject", "checksum_headers"]
 
 _SSE: Final = "x-amz-server-side-encryption"
+_SAMPLE_BYTES: Final = 256 * 1024
 _CODECS: Final = (b"", b"klauspost/compress/s2", b"golang/snappy/LZ77")
 _CHECKSUMS: Final = {2: ("sha256", 32), 4: ("sha1", 20), 8: ("crc32", 4), 16: ("crc32c", 4), 256: ("crc64nvme", 8)}  # fmt: skip
 _TRAILING, _MULTIPART, _HAS_PARTS, _FULL_OBJECT = 1, 64, 128, 512
@@ -59,6 +64,19 @@ class StoredObject:
         sizes = self.part_sizes
         return max(sizes) <= 5 * GIB and all(one >= PART_BYTES_MIN for one in sizes[:-1])
 
+    def stored_size(self, setting: CompressionSetting) -> int:
+        """Estimate the size at the destination: from what MinIO has achieved, or else from the body's start."""
+        size = self.version.size
+        if not (size and setting.covers(is_encrypted=self._key is not None)):
+            return size
+        if self._codec:
+            return min(size, sum(part.stored_size for part in self._record.parts))
+        with suppress(ItemError):
+            self.choose_proof(doubts_etag=False)
+            if sample := next(self.read_part(0), b"")[:_SAMPLE_BYTES]:
+                return size * len(compress_frame(sample)) // len(sample)
+        return size
+
     def choose_proof(self, *, doubts_etag: bool) -> None:
         """Decide whether the ETag is a digest. If it might be random, this reads the body once."""
         if self._has_digest is not None:
@@ -66,7 +84,7 @@ class StoredObject:
         etag, parts, data = self.version.etag, self._record.parts, self._record.data
         numbered = sum(part.number > 0 for part in parts)
         fits = etag.endswith(f"-{numbered}") if "-" in etag else len(parts) == 1
-        self._has_digest = fits and bool(etag) and self._key is None
+        self._has_digest = fits and bool(etag) and not (self._key or self._codec)
         if self._has_digest and (
             doubts_etag or (data and data.has_hashes and _MAY_BE_RANDOM.fullmatch(etag))
         ):
@@ -94,7 +112,7 @@ class StoredObject:
         data, part, left = self._record.data, self._record.parts[index], self.part_sizes[index]
         if data is None or not part.stored_size + left:
             return
-        chunks = data.read(part, checks_hashes=not (self._has_digest or self._key))
+        chunks = data.read(part, checks_hashes=not (self._has_digest or self._key or self._codec))
         if self._key:
             chunks = self._key.decrypt(chunks, part.number)
         for chunk in s2.decompress(chunks) if self._codec else chunks:

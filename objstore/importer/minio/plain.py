@@ -6,7 +6,7 @@ import os
 import stat
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import msgspec
 
@@ -18,6 +18,18 @@ from objstore.importer.records import NULL, DamageError, ItemError
 from objstore.model.limits import MIB
 
 __all__ = ["PlainFiles", "parse_fs_json"]
+
+_OFFICE: Final = "application/vnd.openxmlformats-officedocument"
+_TYPES: Final = {
+    "ts": "video/mp2t", "m4s": "video/iso.segment", "mkv": "video/x-matroska", "flv": "video/x-flv", "m4v": "video/x-m4v",
+    "mpd": "application/dash+xml", "m4a": "audio/x-m4a", "aac": "audio/x-aac", "flac": "audio/x-flac", "ogg": "audio/ogg",
+    "webp": "image/webp", "ico": "image/x-icon", "woff": "font/woff", "woff2": "font/woff2", "ttf": "font/ttf",
+    "gz": "application/gzip", "bz2": "application/x-bzip2", "xz": "application/x-xz", "7z": "application/x-7z-compressed",
+    "md": "text/markdown", "yaml": "text/yaml", "yml": "text/yaml", "log": "text/plain", "conf": "text/plain",
+    "ini": "text/plain", "map": "application/json", "sql": "application/x-sql", "docx": f"{_OFFICE}.wordprocessingml.document",
+    "xlsx": f"{_OFFICE}.spreadsheetml.sheet", "pptx": f"{_OFFICE}.presentationml.presentation",
+}  # fmt: skip
+"""The types that MinIO serves for common files without an `fs.json`, where the host's table can differ."""
 
 
 class _Part(msgspec.Struct, rename="camel"):
@@ -76,9 +88,10 @@ class PlainFiles:
         size = 0 if is_folder else status.st_size
         metadata = b"%b/%b/fs.json" % (bytes(self._path / MINIO_NAME / "buckets" / bucket), key)
         data = None if is_folder else read_small(metadata)
-        found = FsJson() if data is None else parse_fs_json(data)
+        found = parse_fs_json(data) if data else FsJson()
         user, system = split_metadata(found.meta or {})
-        user.setdefault("content-type", content_type(key))
+        extension = Path(os.fsdecode(key)).suffix[1:].lower()
+        user.setdefault("content-type", _TYPES.get(extension) or content_type(key))
         parts = [Part(one.number, one.size, one.actual_size) for one in found.parts or ()]
         if parts and sum(part.stored_size for part in parts) != size:
             raise DamageError(

@@ -10,15 +10,18 @@ from contextvars import ContextVar
 from functools import partial
 from itertools import chain
 from typing import Final, TypeVar
+from urllib.parse import parse_qsl
 
 from objstore.importer.bucket_settings import LOCK_ENABLED
 from objstore.importer.iam_export import IamExport
+from objstore.importer.listing import tags_of
 from objstore.importer.minio.activity import activity_stamp, require_stopped
-from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.configuration import bucket_documents
 from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.installation import KeyState, open_installation
 from objstore.importer.minio.layout import Finding
 from objstore.importer.minio.objects import StoredObject
+from objstore.importer.minio.settings import feature_warnings, server_warnings
 from objstore.importer.options import MinioDrives
 from objstore.importer.records import Attributes, Content, ItemError, Piece, Setting, Version
 from objstore.importer.report import Report
@@ -46,9 +49,10 @@ class DriveReader:
     def __init__(
         self, drives: MinioDrives, report: Report, clock: Clock, *, doubts_etags: bool
     ) -> None:
-        require_stopped(drives.paths)
-        self._paths, self._stamp = drives.paths, activity_stamp(drives.paths)
-        self.installation, self._adopted = open_installation(drives), drives.adopted_settings
+        self._paths = () if drives.is_trial else drives.paths
+        require_stopped(self._paths)
+        self.drives, self._stamp = drives, activity_stamp(self._paths)
+        self.installation = open_installation(drives)
         self.report, self.doubts_etags = report, doubts_etags
         self._clock, self._checked_s = clock, clock.monotonic_s()
         self._threads = Threads(_THREADS, "drives")
@@ -60,13 +64,15 @@ class DriveReader:
         for gap in self.installation.gaps:
             self.report.fail("", b"", gap)
         for warning in self.installation.warnings:
-            self.report.warn("", b"", warning)
+            self.report.warn("", b"", warning, lasts=False)
 
     async def identities(self) -> IamExport | None:
-        for warning in await self.run(partial(server_warnings, self.installation, self._adopted)):
-            self.report.warn("", b"", warning)
+        files, is_in_place = self.installation, self.drives.is_in_place
+        for find in (feature_warnings,) if is_in_place else (feature_warnings, server_warnings):
+            for warning in await self.run(partial(find, files)):
+                self.report.warn("", b"", warning)
         try:
-            return await self.run(partial(read_identities, self.installation))
+            return await self.run(partial(read_identities, files, needs_settings=is_in_place))
         except ItemError as error:
             self.report.fail("", b"", f"no user or policy is imported: {error}")
             return None
@@ -77,13 +83,11 @@ class DriveReader:
         except ItemError as error:
             self.report.fail(name, b"", f"its configurations cannot be read: {error}")
             return DriveBucket(self, name, None)
-        if "quota" in documents:
-            self.report.warn(name, b"", "its quota is not imported; set it again")
         return DriveBucket(self, name, documents)
 
     def finish(self) -> None:
         for warning in self.installation.damage():
-            self.report.warn("", b"", warning)
+            self.report.warn("", b"", warning, lasts=False)
         self._require_unchanged()
 
     async def run(self, work: Callable[[], _T], *, is_small: bool = False) -> _T:
@@ -142,7 +146,19 @@ class DriveBucket:
                 ):
                     tell = report.fail if one.is_failure else report.warn
                     tell(self.name, one.key, one.reason, one.version_id)
-            yield [self._with_valid_lock(one) for one in page if isinstance(one, Version)]
+            found = (self._with_valid_lock(one) for one in page if isinstance(one, Version))
+            versions = [*map(self._with_valid_tags, found)]
+            yield [] if self._reader.drives.is_trial else versions
+
+    def _with_valid_tags(self, version: Version) -> Version:
+        if "aws" not in (version.tags or "").lower():
+            return version
+        pairs = parse_qsl(version.tags or "", keep_blank_values=True)
+        kept = [pair for pair in pairs if not pair[0].lower().startswith("aws:")]
+        if kept != pairs:
+            reason = "the tags of its objects that start with the reserved prefix aws: are left out"
+            self._reader.report.warn_once(self.name, reason)
+        return version._replace(tags=tags_of(kept))
 
     def _with_valid_lock(self, version: Version) -> Version:
         """A copy keeps the lock headers of its original, even in a bucket without object lock."""

@@ -14,7 +14,6 @@ from click.testing import CliRunner
 
 from objstore.cli.main import cli
 from objstore.cli.server import translate
-from objstore.cli.swap import old_files
 from objstore.cli.swap.discard import finish_discarding
 from objstore.cli.swap.record import inspect_store
 from objstore.cli.swap.space import needed_bytes
@@ -94,7 +93,7 @@ def test_the_old_files_are_removed_only_while_the_store_has_everything(volume, t
     (tmp_path / "shard").rename(shard)
 
     assert json.loads(command("cleanup-minio", volume, "--dry-run", "--json")[1])["files"] == 3
-    old_files.begin_removal([volume])
+    (volume / ".minio.sys").rename(volume / ".minio.sys.removing")
     assert "Removed 3 files" in command("cleanup-minio", volume)[1]
     assert [path.name for path in volume.iterdir()] == [STORE_NAME]
     assert command("check", volume)[0] == 0

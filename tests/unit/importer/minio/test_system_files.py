@@ -9,8 +9,9 @@ import jwt
 import msgspec
 import pytest
 
-from objstore.importer.minio.configuration import bucket_documents, server_warnings
+from objstore.importer.minio.configuration import bucket_documents
 from objstore.importer.minio.identities import read_identities
+from objstore.importer.minio.settings import server_warnings
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from tests.unit.importer.test_iam import policy

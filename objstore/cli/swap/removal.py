@@ -1,0 +1,189 @@
+"""The removal of MinIO's files from the volumes. Blocks, and raises `OSError`.
+
+The walk that compares a drive with its fingerprint also lists its object files. Only listed files are removed, each only if it
+is still the same. The list is a file, so the same holds for a cleanup that resumes.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from itertools import chain, filterfalse
+from pathlib import Path
+from typing import Final
+
+from objstore.cli.output import suggest
+from objstore.cli.swap.findings import UNFINISHED, Findings
+from objstore.cli.swap.notes import OUTCOME
+from objstore.cli.swap.old_files import bucket_folders, compared_files, file_hash, minio_files, walk
+from objstore.cli.swap.record import ImportRecord, report_file
+from objstore.cli.swap.state import CLEANUP_REFUSALS, MOVE_AWAY, read_state, refuse
+from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, has_minio_data, volume_of
+from objstore.importer.minio.activity import activity_stamp, require_stopped
+from objstore.integrity.store_check import check_store
+from objstore.model.plural import counted
+from objstore.model.startup import StartupError
+from objstore.storage.publish import sync_directory
+
+__all__ = ["Cleanup"]
+
+_LIST_NAME: Final = "objstore-minio-verified"
+_BY_HAND: Final = f"copy what you still need with an S3 client, and {MOVE_AWAY} yourself"
+
+
+class Cleanup:
+    """The constructor raises `StartupError` unless an intact store has received every object on MinIO's drives."""
+
+    def __init__(self, directories: Sequence[Path], locks: ExitStack) -> None:
+        self._directories, self._volumes = directories, [*map(volume_of, directories)]
+        self._stamp = activity_stamp(self._volumes)
+        record = self._record = self._require_imported()
+        self._drives = [
+            _Drive(one, record, locks)
+            for one in directories
+            if has_minio_data(volume_of(one)) or (volume_of(one) / REMOVING_NAME).exists()
+        ]
+        self.is_due = bool(self._drives)
+        if (
+            failed := record.failed - OUTCOME.read(directories).failed_settings
+        ) or record.unverified:
+            gaps = f"{counted(failed, 'failure')} and {counted(record.unverified, 'unverified version')}"
+            cause = f"the import had {gaps}; see {report_file(directories)}"
+            raise StartupError(cause, next_step=_BY_HAND)
+        self._require_unchanged(_Drive.verify)
+        if not check_store(directories).is_whole:
+            raise StartupError(
+                "the store is damaged, or not all of its volumes are named",
+                next_step=f"for details, run: {suggest('check', *self._volumes)}",
+            )
+        findings = Findings(directories, record)
+        findings.read_settings()
+        self.findings = [one.text for one in findings.unacknowledged() if one.label != UNFINISHED]
+
+    def count(self) -> tuple[int, int]:
+        """Return the number and the size of the files to remove."""
+        files = size = 0
+        for path in chain.from_iterable(drive.files() for drive in self._drives):
+            with suppress(FileNotFoundError):
+                files, size = files + 1, size + path.stat().st_size
+        return files, size
+
+    def run(self) -> None:
+        """Repeats the checks of MinIO's side, because that of the store and the confirmation can take long."""
+        self._require_imported()
+        self._require_unchanged(_Drive.list_files)
+        if activity_stamp(self._volumes) != self._stamp:
+            raise StartupError("MinIO is using the volumes", next_step="stop MinIO")
+        for step in (_Drive.begin, _Drive.finish):
+            for drive in self._drives:
+                step(drive)
+
+    def kept(self) -> list[str]:
+        folders = (volume / name for volume in self._volumes for name in self._record.buckets)
+        return [str(folder) for folder in folders if folder.exists()]
+
+    def _require_imported(self) -> ImportRecord:
+        require_stopped(self._volumes)
+        state, record = read_state(self._directories)
+        refuse(CLEANUP_REFUSALS, state, self._directories)
+        return record
+
+    def _require_unchanged(self, check: Callable[[_Drive], bool]) -> None:
+        for drive in filterfalse(check, self._drives):
+            cause = (
+                f"MinIO has written to {drive.volume} since the import, or its files were changed"
+            )
+            review = suggest("review-minio", *self._volumes)
+            raise StartupError(cause, next_step=f"{_BY_HAND}. For details, run: {review}")
+
+
+class _Drive:
+    """Call `verify`, `list_files`, `begin` and `finish`."""
+
+    def __init__(self, directory: Path, record: ImportRecord, locks: ExitStack) -> None:
+        self.volume, self._record, self._list = volume_of(directory), record, directory / _LIST_NAME
+        system = self.volume / (MINIO_NAME if has_minio_data(self.volume) else REMOVING_NAME)
+        locks.callback(os.close, lock := os.open(system, os.O_RDONLY))
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise StartupError("another cleanup is running", next_step="wait for it") from error
+        except OSError:
+            pass  # Some network filesystems cannot lock a directory.
+        self._has_begun = not has_minio_data(self.volume) and self._list.exists()
+        self._verified = 0, 0
+
+    def verify(self) -> bool:
+        """Return whether the drive has the imported files and no others. Writes nothing."""
+        if not self._has_begun:
+            self._verified = self._walk(len)
+        return self._has_begun or self._verified[0] in self._record.fingerprints
+
+    def list_files(self) -> bool:
+        """Write the list, unless a file has changed in any way since `verify`."""
+        if self._has_begun:
+            return True
+        unfinished = self._list.with_suffix(".partial")
+        try:
+            with unfinished.open("w") as file:
+                if self._walk(file.write) != self._verified:
+                    return False
+                file.flush()
+                os.fsync(file.fileno())
+            unfinished.replace(self._list)
+        finally:
+            unfinished.unlink(missing_ok=True)
+        sync_directory(self._list.parent)
+        return True
+
+    def begin(self) -> None:
+        if not (self.volume / REMOVING_NAME).exists():
+            (self.volume / MINIO_NAME).rename(self.volume / REMOVING_NAME)
+            sync_directory(self.volume)
+
+    def finish(self) -> None:
+        """Also removes the directories that are left empty."""
+        for path in self._listed():
+            path.unlink(missing_ok=True)
+        for folder in bucket_folders(self.volume, self._record.buckets):
+            for path in chain(map(Path, walk(folder)), [folder]):
+                with suppress(OSError):
+                    path.rmdir()
+        shutil.rmtree(self.volume / REMOVING_NAME)
+        sync_directory(self.volume)
+        self._list.unlink()
+
+    def files(self) -> Iterator[Path]:
+        yield from self._listed() if self._has_begun else ()
+        yield from map(
+            Path, minio_files(self.volume, () if self._has_begun else self._record.buckets)
+        )
+
+    def _listed(self) -> Iterator[Path]:
+        """Yield each listed file that is unchanged at this moment."""
+        with self._list.open() as lines:
+            for line in lines:
+                with suppress(FileNotFoundError, NotADirectoryError, ValueError):
+                    status = (self.volume / (name := json.loads(line)[0])).lstat()
+                    if line in (_line(name, status), _line(name, status, is_linked=True)):
+                        yield self.volume / name
+
+    def _walk(self, write: Callable[[str], object]) -> tuple[int, int]:
+        """Return the fingerprint, and a stricter one that is valid only in this process."""
+        fingerprint = strict = 0
+        for name, status in compared_files(self.volume, self._record.buckets):
+            fingerprint += file_hash(name, status)
+            strict += hash(_line(name, status))
+            if not name.startswith(MINIO_NAME):
+                write(_line(name, status, is_linked=status.st_nlink > 1))
+        return fingerprint, strict
+
+
+def _line(name: str, status: os.stat_result, *, is_linked: bool = False) -> str:
+    """No program can set the change time, but the removal of another hard link alters it."""
+    changed_ns = 0 if is_linked else status.st_ctime_ns
+    return json.dumps([name, status.st_size, status.st_mtime_ns, changed_ns]) + "\n"

@@ -1,0 +1,81 @@
+"""The command `objstore-node review-minio`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from objstore.cli.errors import print_startup_error
+from objstore.cli.options import PATH, expand_ranges, json_option
+from objstore.cli.output import echo_response
+from objstore.config.volumes import store_directories, volume_of
+from objstore.model.startup import StartupError
+
+__all__ = ["review_minio"]
+
+_HELP: Final = """List what differs between MinIO and a server that takes over its volumes.
+
+Name all volumes, and set the server's MINIO_* variables. Before the import, this is its dry run: it tries the settings, users
+and bucket configurations on a temporary store, and checks the objects' metadata and the space. It does not change the volumes,
+and MinIO can keep running. After the import, it lists the findings that `status` shows until they are acknowledged.
+
+Exit code: 0 nothing is left to review; 1 there are findings; 2 the import would stop, or the volumes cannot be read.
+
+\b
+Examples:
+  objstore-node review-minio /data
+  objstore-node review-minio /data --acknowledge
+"""
+
+
+@click.command(help=_HELP, short_help="List what differs after an in-place import from MinIO.")
+@click.argument("volumes", metavar="DIR...", nargs=-1, required=True, type=PATH)
+@click.option(
+    "--acknowledge", is_flag=True, help="Accept the listed findings of a finished import."
+)
+@json_option
+def review_minio(volumes: tuple[Path, ...], *, acknowledge: bool, is_json: bool) -> int:
+    import asyncio  # noqa: PLC0415 - keeps `--help` fast
+
+    try:
+        directories = store_directories(
+            [*dict.fromkeys(expand_ranges(volumes))], imports_minio=True
+        )
+        found, known, obstacles = asyncio.run(_review(directories, acknowledge=acknowledge))
+    except StartupError as error:
+        return print_startup_error(error, "The volumes cannot be reviewed:")
+    except OSError as error:
+        raise click.ClickException(f"{error}. Run the command as the server's user.") from error
+    lines = [f"Acknowledged: {text}" for text in known] + [f"To review: {text}" for text in found]
+    lines += [f"Stops the import: {text}" for text in obstacles]
+    result = {"findings": found, "acknowledged": known, "obstacles": obstacles}
+    echo_response(result, lines or ["No findings."], is_json=is_json)
+    return 2 if obstacles else int(bool(found))
+
+
+async def _review(
+    directories: Sequence[Path], *, acknowledge: bool
+) -> tuple[list[str], list[str], list[str]]:
+    """Return the open findings, the acknowledged ones, and what would stop the import."""
+    from objstore.cli.server import translate  # noqa: PLC0415 - keeps `--help` fast
+    from objstore.cli.swap import findings, importing, notes, state  # noqa: PLC0415 - see above
+
+    current, record = state.read_state(directories)
+    if current is not state.State.SHARED:
+        state.refuse(state.IMPORT_REFUSALS, current, directories)
+    if current in (state.State.MINIO, state.State.IMPORTING):
+        state.refuse(state.START_REFUSALS if acknowledge else {}, current, directories)
+        environ = {**os.environ, "OBJSTORE_IMPORT_MINIO": "true"}
+        server = translate([str(volume_of(one)) for one in directories], {}, environ)
+        differences, obstacles = await importing.try_import(server.settings, server.targets)
+        return differences, [], obstacles
+    store = findings.Findings(directories, record)
+    await store.compare()
+    texts, known = [one.text for one in store.all()], notes.ACKNOWLEDGED.read(directories)
+    if acknowledge:
+        notes.ACKNOWLEDGED.write(directories, known := texts)
+    return [one for one in texts if one not in known], [one for one in texts if one in known], []
