@@ -148,7 +148,7 @@ _LAZY_COMMANDS: Final = {
     "cluster": "cluster.commands",
     "compression": "admin.compression",
     "import": "importing",
-    "review-minio": "swap.review",
+    "review-minio": "review_minio",
     "install-minio": "minio",
     "reports": "admin.reports",
     "restore": "backup",

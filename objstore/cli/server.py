@@ -124,14 +124,19 @@ def translate(
     if not any(map(concerns_minio, directories)):
         return translation
     from objstore.cli.swap.settings import carried_settings  # noqa: PLC0415 - for imported stores only
+    from objstore.config.validation import check  # noqa: PLC0415
 
     if not (stored := carried_settings(directories)):
         return translation
+    known = check(translation.settings)
     try:
         translation = _translate(volumes, options, environ, stored)
+        causes = [one for one in check(translation.settings) if one not in known]
     except StartupError as error:
-        step = "MinIO has stored this setting; set a variable of that name to override it"
-        raise StartupError(*error.causes, next_step=step) from error
+        causes = [*error.causes]
+    if causes:
+        step = f"MinIO has stored this setting; override it with one of these variables: {', '.join(sorted(stored))}"
+        raise StartupError(*causes, next_step=step)
     notice = f"From MinIO    stored settings, which backups omit: {', '.join(sorted(stored))}"
     return translation._replace(notices=[*translation.notices, notice])
 

@@ -101,7 +101,7 @@ class BucketSetup:
             await self._copy_versioning(self.source)
             await self._enable_lock(self.source)
         await self._copy_all(("encryption",))
-        if isinstance(self.options.source, MinioDrives) and self.options.source.is_in_place:
+        if self.options.is_in_place:
             # Those of an earlier attempt would reject the remaining objects, or announce them as new.
             for name in filter(self._note, ("quota", "notification")):
                 await self._write(name, Setting())

@@ -107,10 +107,11 @@ class IamImport:
         try:
             await write(name)
         except OutboundError as error:
-            is_unusable = error.status in (400, 404) and self._export.is_disabled(kind, name)
-            if not is_unusable or await self._admin.find(kind, name) is not None:
+            if error.status not in (400, 404) or not self._export.is_disabled(kind, name):
                 raise
-            self._warn(kind, name, f"it had no access, and is left out: {error}")
+            if self._note(kind, name):
+                await self._revoke(kind, name)
+            self._warn(kind, name, "it is left out, because it or its user was disabled")
 
     async def _choose_ldap_entities(self) -> None:
         """Import the policies of DNs if the destination has LDAP, and report all other external identities."""
@@ -256,6 +257,13 @@ class IamImport:
         )
         user = account.parent if is_known else None
         if user is None and not is_root:
+            if self._is_orphan(account.parent):
+                self._warn(
+                    kind,
+                    name,
+                    f"it is left out, because its owner {account.parent} no longer exists",
+                )
+                return
             raise ItemError(
                 f"its owner {account.parent} is neither a user of MinIO nor its root user "
                 "(SOURCE_ACCESS_KEY, or MINIO_ROOT_USER for drives)"
@@ -287,6 +295,10 @@ class IamImport:
                 return
         self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
         self._record(kind, name, _digest(state))
+
+    def _is_orphan(self, owner: str) -> bool:
+        """A former root user leaves keys without access. Only an in-place import knows the current one, if it was set."""
+        return self._options.is_in_place and owner != "minioadmin" and not is_dn(owner)
 
     async def _compare(
         self, name: str, present: dict[str, Any], user: str | None, policy: dict[str, Any]

@@ -89,6 +89,10 @@ class ImportOptions:
         return self.dry_run or self.verify
 
     @property
+    def is_in_place(self) -> bool:
+        return isinstance(self.source, MinioDrives) and self.source.is_in_place
+
+    @property
     def source_name(self) -> str:
         return str(self.source).encode(errors="backslashreplace").decode()
 

@@ -102,6 +102,7 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     with new_minio(tmp_path, drives) as minio:
         fill(minio)
         wanted = state(minio)
+        assert run(minio, "review-minio", *minio.drives) == "No findings.\n"
         assert "running MinIO" in run(minio, "server", *minio.drives, "--address=127.0.0.1:0")
     foreign = minio.drives[0] / "tmp/notes.txt"
     foreign.touch()

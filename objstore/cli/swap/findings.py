@@ -30,6 +30,7 @@ _OUTDATED: Final = (
 _CLEANING: Final = (
     f"the cleanup has not finished, and {STORE_NAME} has the only copy; run cleanup-minio again"
 )
+_EARLIER: Final = "the earlier store in {} may have the only copy of some objects; to read them, start a server on it"
 _SHARED: Final = f"the volumes have MinIO's files, which this store does not serve. To import them, {MOVE_AWAY} into empty ones"
 
 
@@ -69,8 +70,7 @@ class Findings:
         with suppress(OSError):
             earlier = (one for volume in self._volumes for one in volume.glob(f"{SET_ASIDE_NAME}*"))
             for name in sorted({one.name for one in earlier if has_store(one)}):
-                text = f"the earlier store in {name} may have the only copy of some objects; to read them, start a server on that directory"
-                found.append(Finding("NOT SERVED", text))
+                found.append(Finding("NOT SERVED", _EARLIER.format(name)))
         texts = dict.fromkeys([*OUTCOME.read(self._directories).differences, *(self._lost or ())])
         return found + [Finding("DIFFERENT", text) for text in texts]
 

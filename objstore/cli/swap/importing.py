@@ -8,18 +8,19 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import structlog
 
 from objstore.cli.swap.discard import discard
 from objstore.cli.swap.notes import OUTCOME, SETTINGS, Outcome
+from objstore.cli.swap.old_files import content_hashes
 from objstore.cli.swap.process import JOURNAL_NAME, ImportJob, Message, run_importer
 from objstore.cli.swap.record import ImportRecord, load_record, report_file, save_record
 from objstore.cli.swap.settings import MinioSettings
@@ -48,7 +49,7 @@ from objstore.server.environment_targets import register_environment_targets
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
 from objstore.service.compression_policy import CompressionPolicy
-from objstore.tasks import background
+from objstore.tasks import background, gather
 
 __all__ = ["import_volumes", "try_import"]
 
@@ -172,7 +173,9 @@ async def _attempt(
         await CompressionPolicy(node.control).set_default(source.settings.compression())
         volumes = [*map(str, drives.paths)]
         job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags)
-        last = await _run(job, readiness)
+        hashes = chain.from_iterable(content_hashes(one, record.buckets) for one in drives.paths)
+        steps: list[Coroutine[None, None, Any]] = [_run(job, readiness), total(hashes)]
+        last, content = await gather(steps)
         if stamp(drives.paths) != record.stamp:
             cause = "MinIO has used the volumes during the import"
             raise StartupError(cause, next_step="stop MinIO, and start the server again")
@@ -181,7 +184,7 @@ async def _attempt(
             raise _failure_error(last.progress, report)
         SETTINGS.write(directories, source.settings.carried())
         differences = source.settings.differences() + last.changes
-        OUTCOME.write(directories, Outcome(differences, last.failed_settings))
+        OUTCOME.write(directories, Outcome(differences, last.failed_settings, content))
         result = {"finished_at": node.clock.now(), "failed": failed, "unverified": last.unverified}
         await save_record(node.control, msgspec.structs.replace(record, **result))
     _log.info("minio_import_finished", copied=last.progress.versions_copied, failed=failed)

@@ -27,6 +27,8 @@ class Outcome(msgspec.Struct, frozen=True):
     differences: list[str] = []
     failed_settings: int = 0
     """How many of the accepted failures cost no object."""
+    content: int | None = None
+    """The sum of the `content_hashes` of all drives."""
 
 
 class _Note(Generic[_T]):

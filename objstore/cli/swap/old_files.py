@@ -13,8 +13,17 @@ import xxhash
 
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME
 
-__all__ = ["bucket_folders", "compared_files", "file_hash", "is_plain", "minio_files", "walk"]
+__all__ = [
+    "bucket_folders",
+    "compared_files",
+    "content_hashes",
+    "file_hash",
+    "is_plain",
+    "minio_files",
+    "walk",
+]
 
+_CHUNK_BYTES: Final = 128 * 1024
 _ERASURE_FILE: Final = re.compile(r"/(xl\.meta(\.bkp)?|[0-9a-f-]{36}/part\.\d+(\.meta)?)$")
 _SETTINGS_FILE: Final = re.compile(
     r"config/iam/(?!format\.json|sts/)|buckets/[^./][^/]*/(\.metadata\.bin|.*/fs\.json$)"
@@ -51,6 +60,15 @@ def file_hash(name: str, status: os.stat_result) -> int:
     """Return a term of the fingerprint of a drive. It survives `chown`, and a copy that keeps modification times."""
     text = f"{name} {status.st_size} {status.st_mtime_ns // 10**9}"
     return xxhash.xxh32_intdigest(os.fsencode(text))
+
+
+def content_hashes(volume: Path, buckets: Sequence[str]) -> Iterator[int]:
+    """Yield the terms of a digest of plain files, which other programs can edit without changing their size or date."""
+    for entry in _object_files(volume, buckets) if is_plain(volume) else ():
+        term = xxhash.xxh32_intdigest(bytes(Path(entry).relative_to(volume)))
+        with suppress(OSError), Path(entry).open("rb") as file:
+            while chunk := file.read(_CHUNK_BYTES):
+                yield (term := xxhash.xxh32_intdigest(chunk, term))
 
 
 def _object_files(volume: Path, buckets: Sequence[str]) -> Iterator[os.DirEntry[str]]:

@@ -19,7 +19,14 @@ from typing import Final
 from objstore.cli.output import suggest
 from objstore.cli.swap.findings import UNFINISHED, Findings
 from objstore.cli.swap.notes import OUTCOME
-from objstore.cli.swap.old_files import bucket_folders, compared_files, file_hash, minio_files, walk
+from objstore.cli.swap.old_files import (
+    bucket_folders,
+    compared_files,
+    content_hashes,
+    file_hash,
+    minio_files,
+    walk,
+)
 from objstore.cli.swap.record import ImportRecord, report_file
 from objstore.cli.swap.state import CLEANUP_REFUSALS, MOVE_AWAY, read_state, refuse
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, has_minio_data, volume_of
@@ -47,14 +54,12 @@ class Cleanup:
             for one in directories
             if has_minio_data(volume_of(one)) or (volume_of(one) / REMOVING_NAME).exists()
         ]
-        self.is_due = bool(self._drives)
-        if (
-            failed := record.failed - OUTCOME.read(directories).failed_settings
-        ) or record.unverified:
+        self.is_due, outcome = bool(self._drives), OUTCOME.read(directories)
+        if (failed := record.failed - outcome.failed_settings) or record.unverified:
             gaps = f"{counted(failed, 'failure')} and {counted(record.unverified, 'unverified version')}"
             cause = f"the import had {gaps}; see {report_file(directories)}"
             raise StartupError(cause, next_step=_BY_HAND)
-        self._require_unchanged(_Drive.verify)
+        self._require_unchanged(lambda drive: drive.verify(outcome.content))
         if not check_store(directories).is_whole:
             raise StartupError(
                 "the store is damaged, or not all of its volumes are named",
@@ -117,11 +122,14 @@ class _Drive:
         self._has_begun = not has_minio_data(self.volume) and self._list.exists()
         self._verified = 0, 0
 
-    def verify(self) -> bool:
+    def verify(self, content: int | None) -> bool:
         """Return whether the drive has the imported files and no others. Writes nothing."""
-        if not self._has_begun:
-            self._verified = self._walk(len)
-        return self._has_begun or self._verified[0] in self._record.fingerprints
+        if self._has_begun:
+            return True
+        self._verified = self._walk(len)
+        return self._verified[0] in self._record.fingerprints and (
+            content is None or content == sum(content_hashes(self.volume, self._record.buckets))
+        )
 
     def list_files(self) -> bool:
         """Write the list, unless a file has changed in any way since `verify`."""

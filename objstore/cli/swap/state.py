@@ -74,8 +74,8 @@ _REMAINS: Final = (
 )
 REUSED: Final = (
     (
-        f"the imported files of MinIO were removed, so {STORE_NAME} has the only copy. MinIO has since started a new installation "
-        "in the volumes, which objstore does not serve"
+        f"the imported files of MinIO were removed, so {STORE_NAME} has the only copy. MinIO has since started a new "
+        "installation in the volumes, which objstore does not serve"
     ),
     f"copy what clients wrote to it with an S3 client, and {MOVE_AWAY}",
 )

@@ -71,7 +71,10 @@ def is_default(name: str, value: str) -> bool:
 
 
 class MinioVariables:
-    """The `MINIO_*` variables of a process, which override MinIO's `stored` settings. All methods raise `StartupError` for invalid values."""
+    """The `MINIO_*` variables of a process, which override MinIO's `stored` settings.
+
+    All methods raise `StartupError` for invalid values.
+    """
 
     def __init__(self, environ: Mapping[str, str], stored: Mapping[str, str] | None = None) -> None:
         self._used = {"MINIO_CONFIG_ENV_FILE", *(stored or ())}

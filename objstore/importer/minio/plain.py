@@ -88,7 +88,7 @@ class PlainFiles:
         size = 0 if is_folder else status.st_size
         metadata = b"%b/%b/fs.json" % (bytes(self._path / MINIO_NAME / "buckets" / bucket), key)
         data = None if is_folder else read_small(metadata)
-        found = parse_fs_json(data) if data else FsJson()
+        found = parse_fs_json(data) if data and data.strip(b"\0 \n") else FsJson()
         user, system = split_metadata(found.meta or {})
         extension = Path(os.fsdecode(key)).suffix[1:].lower()
         user.setdefault("content-type", _TYPES.get(extension) or content_type(key))

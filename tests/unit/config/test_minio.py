@@ -70,7 +70,24 @@ def test_invalid_volumes_are_rejected(volumes, cause):
         translate(volumes, {}, {})
 
 
-PIECES = ["{", "}", "...", "..", "1", "09", "f", "http://", "[", "]", ":", "/", "=", "'", "\n"]
+PIECES = [
+    "{",
+    "}",
+    "...",
+    "..",
+    "1",
+    "09",
+    "f",
+    "http://",
+    "[",
+    "]",
+    ":",
+    "/",
+    "=",
+    "'",
+    "\n",
+    " #",
+]
 
 
 @given(st.lists(st.sampled_from(PIECES) | st.text(max_size=2), max_size=12).map("".join))
@@ -97,6 +114,22 @@ def test_the_environment_file_gives_the_same_keys_as_in_minio(tmp_path, line_end
         "operator",
         'pass"word',
     )
+
+
+@pytest.mark.parametrize(
+    ("line", "value"),
+    [
+        ("MINIO_BROWSER=off # no console", "off"),
+        ('MINIO_OPTS="a #b"\t# "c"', "a #b"),
+        ('MINIO_OPTS="a #b"', "a #b"),
+        ("MINIO_DOMAIN=a#b", "a#b"),
+        ("MINIO_DOMAIN= # none", ""),
+        ("MINIO_ROOT_PASSWORD=pass #word", "pass #word"),
+        ("MINIO_ROOT_PASSWORD_FILE=/a # secret", "/a"),
+    ],
+)
+def test_a_trailing_comment_stays_only_in_a_credential(line, value):
+    assert [*parse_env_file(line).values()] == [value]
 
 
 def test_the_defaults_are_those_of_minio_without_its_keys():
