@@ -26,7 +26,7 @@ from objstore.cluster.drive_records import (
 )
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import DATA_RINGS
-from objstore.config.volumes import volume_of
+from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
@@ -274,7 +274,7 @@ def _probe(
         claims = (
             f"{at} belongs to a store that has a drive at this path"
             for at, (_, paths) in neighbours.items()
-            if path in paths
+            if path in paths and not at.name.startswith(SET_ASIDE_NAME)
         )
         is_clear = is_prepared or drive.cause
         hint = next(claims, "") or ("" if is_clear else missing_mount(directory, drives))
