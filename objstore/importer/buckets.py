@@ -216,6 +216,10 @@ class BucketSetup:
             wanted = await self._wanted(name)
             if wanted is None:
                 continue
+            if self.options.is_in_place and b"aws:sourceip" in wanted.body.lower():
+                self._warn(
+                    "its policy tests addresses; behind a proxy, set OBJSTORE_TRUSTED_PROXIES"
+                )
             for warning in wanted.warnings:
                 self._warn(f"its {name} configuration: {warning}")
             try:

@@ -112,7 +112,8 @@ def _directory_lines(settings: Settings) -> Iterator[str]:
 
 
 def _folded(text: str) -> list[str]:
-    """Return a line with a label in front, in as many lines as it takes."""
+    """Return a line with a label in front, in as many lines as it takes. Commands on further lines stay whole."""
+    text, *commands = text.split("\n")
     return textwrap.wrap(
         text,
         _WIDTH,
@@ -120,7 +121,7 @@ def _folded(text: str) -> list[str]:
         subsequent_indent=" " * _LABEL,
         break_long_words=False,
         break_on_hyphens=False,
-    )
+    ) + [" " * _LABEL + one for one in commands]
 
 
 def _key_text(keys: RootKeys, *, is_kept: bool) -> str:

@@ -52,7 +52,7 @@ REMEDIES = {
     r"name (/[^,]+?) instead": "name",
     r"make that a symbolic link": "link",
     r"run cleanup-minio again": "cleanup",
-    r"run(?: on the server)?: \S*objstore-node (.+)": "command",
+    r"run(?: on the server)?:\s+\S*objstore-node (.+)": "command",
 }
 
 

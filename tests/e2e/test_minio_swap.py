@@ -132,6 +132,32 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     assert "reader" in run(minio, "user", "list", *data)
 
 
+def test_stored_settings_quota_and_a_second_import_after_going_back(tmp_path):
+    with new_minio(tmp_path, 1) as minio:
+        fill(minio)
+        hook = f"endpoint={minio.endpoint_url}/minio/health/live"
+        minio.mc("admin", "config", "set", "minio", "notify_webhook:my-hook", hook)
+        minio.mc("admin", "config", "set", "minio", "api", "object_max_versions=50")
+        minio.mc("quota", "set", "minio/shards", "--size", "1MB")
+    minio.environment["OBJSTORE_WORKERS"] = "2"
+    assert "set MINIO_API_OBJECT_MAX_VERSIONS=off" in run(minio, "server", *minio.drives)
+    minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"] = "off"
+    with swapped(minio):
+        assert "object_max_versions" in run(minio, "status", "--data", *minio.drives)
+    del minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"]
+    (minio.drives[0] / STORE_NAME).rename(minio.drives[0] / ".objstore.old")
+    with minio:
+        minio.mc("admin", "config", "reset", "minio", "api")
+        minio.mc("event", "add", "minio/tmp", "arn:minio:sqs::my-hook:webhook", "--event", "put")
+        wanted = state(minio)
+    with swapped(minio, until="NOT SERVED"):
+        s3 = minio.client()
+        assert state(minio) == wanted
+        assert s3.get_bucket_notification_configuration(Bucket="tmp")["QueueConfigurations"]
+        with pytest.raises(s3.exceptions.ClientError, match="(?i)quota"):
+            s3.put_object(Bucket="shards", Key="more", Body=b"more")
+
+
 @pytest.mark.parametrize("number", [signal.SIGKILL, extended(signal.SIGTERM)])
 def test_an_import_answers_only_the_liveness_probe_and_resumes(number, tmp_path, tls_files):
     minio = new_minio(tmp_path, 1)

@@ -35,6 +35,7 @@ OpenNode = Callable[[Settings, Readiness], AbstractAsyncContextManager[Node]]
 _COMPARE_S: Final = 2.0
 """How long a start waits for the comparison of MinIO's files, and the shortest pause between two comparisons."""
 _PAUSE_FACTOR: Final = 100
+_RUN: Final = "run on the server:"
 _SHOWN_MAX: Final = 10
 _EMPTY: Final = "this is a new, empty store, because the imported one was missing from the volumes; check the mounts"
 _EVENTS: Final = {NOT_IMPORTED: "minio_wrote_after_import", "INCOMPLETE": "minio_import_incomplete"}
@@ -76,7 +77,10 @@ async def open_imported(
             with suppress(TimeoutError):
                 await asyncio.wait_for(is_compared.wait(), _COMPARE_S)
             lines = await asyncio.to_thread(shown) or _summary(settings, findings)
-            notices = (printable(f"{one.label:<14}{one.text}") for one in lines)
+            notices = (
+                printable(f"{one.label:<14}{one.text}").replace(f"{_RUN} ", f"{_RUN}\n")
+                for one in lines
+            )
             yield replace(node, notices=(*node.notices, *notices))
 
 
@@ -99,7 +103,7 @@ def _shown(findings: Findings, settings: Settings) -> list[Finding]:
     volumes = (one if has_store(volume_of(one)) else volume_of(one) for one in directories)
     command = suggest("review-minio", *(one.absolute() for one in volumes), acknowledge=True)
     more = f" and {len(found) - _SHOWN_MAX} more" if len(found) > _SHOWN_MAX else ""
-    hint = Finding("", f"to list and accept these findings{more}, run on the server: {command}")
+    hint = Finding("", f"to list and accept these findings{more}, {_RUN} {command}")
     return [*found[:_SHOWN_MAX], hint]
 
 
