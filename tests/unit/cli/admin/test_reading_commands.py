@@ -57,6 +57,7 @@ NOT_READING = {
     "minio server",
     "restore",
     "cleanup-minio",
+    "review-minio",
     "cluster control-store load",
 }
 NO_DIRECTORIES = {"bench", "capacity", "cluster secret", "import", "install-minio", "version"}
