@@ -38,7 +38,6 @@ _PAUSE_FACTOR: Final = 100
 _RUN: Final = "run on the server:"
 _SHOWN_MAX: Final = 10
 _EMPTY: Final = "this is a new, empty store, because the imported one was missing from the volumes; check the mounts"
-_EVENTS: Final = {NOT_IMPORTED: "minio_wrote_after_import", "INCOMPLETE": "minio_import_incomplete"}
 
 _log = structlog.get_logger("objstore.import")
 
@@ -121,6 +120,15 @@ def _summary(settings: Settings, findings: Findings) -> list[Finding]:
     return []
 
 
+def _log_finding(finding: Finding) -> None:
+    if finding.label == NOT_IMPORTED:
+        _log.warning("minio_wrote_after_import", cause=finding.text)
+    elif finding.label == "INCOMPLETE":
+        _log.warning("minio_import_incomplete", cause=finding.text)
+    else:
+        _log.warning("minio_difference", cause=finding.text)
+
+
 async def _watch(
     node: Node,
     directories: Sequence[Path],
@@ -135,7 +143,7 @@ async def _watch(
         await findings.compare()
         found = await asyncio.to_thread(findings.unacknowledged)
         for one in (one for one in found if one not in logged):
-            _log.warning(_EVENTS.get(one.label, "minio_difference"), cause=one.text)
+            _log_finding(one)
         logged = found
         for note in (SETTINGS, OUTCOME, ACKNOWLEDGED):
             await asyncio.to_thread(note.repair, directories)
