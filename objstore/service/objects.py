@@ -27,7 +27,7 @@ from objstore.model.errors import (
     Unavailable,
 )
 from objstore.model.instant import Instant
-from objstore.model.names import NULL_VERSION, ObjectKey, VersionId, is_version_id
+from objstore.model.names import ObjectKey, VersionId, is_version_id
 from objstore.model.objects import (
     BucketRecord,
     Conditions,
@@ -360,14 +360,11 @@ class ObjectService:
         self, call: Call, entry: DeleteEntry, version_id: VersionId, *, bypasses: bool
     ) -> Deleted:
         if not is_version_id(version_id):
-            # Only in DeleteObjects does S3 treat a malformed version ID like an unknown one.
+            # The version that the caller meant may still exist.
             raise NoSuchVersion
-        deleted = await self._delete_version(
+        return await self._delete_version(
             call, entry.key, version_id, entry.etag, bypasses=bypasses
         )
-        if not deleted.found and version_id != NULL_VERSION:
-            raise NoSuchVersion
-        return deleted
 
 
 def _shows_parts(version: ObjectVersion) -> bool:

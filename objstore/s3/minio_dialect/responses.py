@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from objstore.model.names import is_version_id
 from objstore.s3.decode.objects import OVERRIDES
 from objstore.s3.header_plan import PLANS
 from objstore.s3.merge import MERGE_HEADERS
@@ -15,7 +14,6 @@ from objstore.s3.metadata import literal_words
 from objstore.s3.minio_dialect.difference import Difference, user_agent, without
 from objstore.s3.operation import Decoder, Encoder
 from objstore.s3.outputs import (
-    DeleteObjectsOutput,
     ObjectHead,
     PostObjectOutput,
 )
@@ -66,17 +64,6 @@ def _milliseconds(encode: Encoder, output: object, request: S3Request) -> Reply:
     return encode(output, replace(request, time_unit_ms=1))
 
 
-def _absent_as_deleted(encode: Encoder, output: DeleteObjectsOutput, request: S3Request) -> Reply:
-    """A malformed version ID stays an error, because the version that the caller meant may still exist."""
-    results = [
-        replace(one, error=None)
-        if one.error and one.error[0] == "NoSuchVersion" and is_version_id(one.version_id or "")
-        else one
-        for one in output.results
-    ]
-    return encode(replace(output, results=results), request)
-
-
 def _location_with_slashes(encode: Encoder, output: PostObjectOutput, request: S3Request) -> Reply:
     return encode(replace(output, location=output.location.replace("%2F", "/")), request)
 
@@ -114,13 +101,6 @@ IN_RESPONSES: Final = (
         "it gets 404 if the caller may read that key",
         "applications test whether an object exists",
         row=lambda row: replace(row, reveals_missing_keys=True),
-    ),
-    Difference(
-        ("DeleteObjects",),
-        "a version that does not exist gets `NoSuchVersion`",
-        "it counts as deleted",
-        "clients retry",
-        encode=_absent_as_deleted,
     ),
     Difference(
         ("PostObject",),

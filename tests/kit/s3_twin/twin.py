@@ -232,12 +232,9 @@ class S3Twin:
         return answer(204, version=label, marker=version.is_marker)
 
     def delete_many(self, entries: Sequence[tuple[str, str | None]]) -> Answer:
-        """DeleteObjects: one after the other; here an unknown version is an error (4.14.4, 4.14.6, 4.15.6)."""
+        """DeleteObjects: one after the other (4.14.4, 4.14.6, 4.15.6)."""
         rows: list[Row] = []
         for key, version in entries:
-            if version not in (None, NULL) and self.find(key, version or "") is None:
-                rows.append(("Error", key, version, "NoSuchVersion"))
-                continue
             done = self.delete(key, version)
             rows.append(("Deleted", key, version, done["version"] if done["marker"] else None))
         return answer(200, rows=rows)

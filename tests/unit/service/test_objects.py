@@ -344,7 +344,7 @@ def test_each_key_fails_for_itself(run):
             DeleteEntry(b"d", version),
         )
         codes = [result.error and result.error[0] for result in answer.results]
-        assert codes == [None, "NoSuchVersion", "NoSuchVersion", None, None]
+        assert codes == [None, "NoSuchVersion", None, None, None]
         assert answer.results[0].is_delete_marker
         assert answer.results[0].delete_marker_version_id is not None
         assert answer.results[4].version_id == version
