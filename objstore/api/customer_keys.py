@@ -5,20 +5,14 @@ from __future__ import annotations
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
+from objstore.policy.source_ip import PROXY_HEADERS
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.encryption import SSE_HEADER, has_customer_key
 from objstore.s3.request import S3Request
 
 __all__ = ["check_customer_key_transport"]
 
-_PROXY_HEADERS: Final = (
-    "forwarded",
-    "via",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-proto",
-    "x-real-ip",
-)
+_PROXY_HEADERS: Final = frozenset(map(bytes.decode, PROXY_HEADERS))
 
 
 def check_customer_key_transport(request: S3Request, client: tuple[str, int] | None) -> None:

@@ -20,6 +20,7 @@ from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
 from objstore.s3.form_policy import parse_policy
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Anonymous, Authenticated, Authenticator
+from objstore.s3.signature.outcome import parse_payload
 
 __all__ = ["FormUpload"]
 
@@ -62,5 +63,8 @@ class FormUpload:
             if sizes is not None:
                 form.limit(*sizes)
         stated = expected_checksums(request, is_length_required=False)
-        body.expect(msgspec.structs.replace(stated, size_bytes=None))
+        payload = parse_payload(
+            (by_name.get("x-amz-content-sha256") or "UNSIGNED-PAYLOAD").encode()
+        )
+        body.expect(msgspec.structs.replace(stated, size_bytes=None), payload.sha256 or None)
         return request, proof

@@ -18,6 +18,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Tags
 from objstore.policy.caller import Caller
+from objstore.policy.source_ip import peer_of
 from objstore.s3.dates import iso_date
 
 __all__ = [
@@ -41,7 +42,7 @@ class Origin(NamedTuple):
     """Where a request came from."""
 
     peer: str = ""
-    """The client's IP address."""
+    """The client's IP address, as `peer_of` returns it."""
     is_encrypted: bool = False
     user_agent: str = ""
     region: str = ""
@@ -50,9 +51,9 @@ class Origin(NamedTuple):
 
     @classmethod
     def of(cls, scope: Mapping[str, Any], region: str) -> Origin:
-        client, headers = scope.get("client"), dict(scope["headers"])
+        headers = dict(scope["headers"])
         return cls(
-            peer=client[0] if client else "",
+            peer=peer_of(scope),
             is_encrypted=scope["scheme"] == "https",
             user_agent=headers.get(b"user-agent", b"").decode("latin-1"),
             region=region,

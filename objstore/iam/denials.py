@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from objstore.iam.call import Answer, IamCall, page_of
-from objstore.iam.directory import Directory, compiled_policy
+from objstore.iam.directory import Directory
 from objstore.iam.ldap_view import groups_note
 from objstore.model.errors import AccessDenied, InvalidAccessKeyId, NoSuchKey, SignatureDoesNotMatch
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -24,7 +24,8 @@ from objstore.model.objects import BucketRecord
 from objstore.observability.rejections import RejectionLog
 from objstore.policy.caller import Caller
 from objstore.policy.decision import Decision, Source
-from objstore.s3.access import Refusal
+from objstore.policy.source_ip import VIA
+from objstore.s3.access import Refusal, policies_for
 from objstore.s3.auth_context import resource_of
 from objstore.s3.dates import iso_date
 from objstore.s3.operations import OPERATIONS
@@ -103,7 +104,7 @@ class DenialLog:
             return None
         name, owner = ("", None) if bucket is None else (bucket.name, bucket.owner)
         user = caller.facts.get("aws:principalarn", ("anonymous",))[0]
-        kind = (user, action, name, self._reason(caller, bucket, decision))
+        kind = (user, action, name, self._reason(caller, bucket, decision) + _proxy_note(cause))
         found = self._count(kind, owner, resource, request_id)
         if found.told is not None and 0 <= found.at - found.told < _TOLD_AGAIN_MS:
             return None
@@ -156,6 +157,16 @@ class DenialLog:
         return f"{POLICY_TYPES[decision.source]}, {name}"
 
 
+def _proxy_note(cause: object) -> str:
+    if isinstance(cause, Refusal) and cause.asked.peer.startswith(VIA):
+        statements = (
+            one for policy in policies_for(cause.asked) for one in policy.on(cause.action)
+        )
+        if any(test.key == "aws:sourceip" for one in statements for test in one.conditions):
+            return "; aws:SourceIp is unknown: each proxy must be in trusted_proxies and set X-Forwarded-For"
+    return ""
+
+
 def _for_tenant(call: IamCall, refused: Refused) -> Refused:
     """Leave out the names of policies and statements that belong to another account."""
     kind = refused.reason.partition(", ")[0]
@@ -188,7 +199,7 @@ def statement_name(
         if oidc := directory.oidc.policies(caller.facts.get("aws:userid", ("",))[0]):
             named = iter(oidc.items())
         policy = next(
-            (name for name, text in named if statement in compiled_policy(text).statements), ""
+            (name for name, text in named if statement in directory.compiled(text).statements), ""
         )
     return f"{policy}: {statement.sid or f'Statement[{statement.number}]'}"
 

@@ -7,6 +7,7 @@ cache.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import random
 import re
@@ -53,7 +54,8 @@ from objstore.policy.caller import (
     role_caller,
     user_caller,
 )
-from objstore.policy.document import compile_identity_policy
+from objstore.policy.document import compile_identity_policy, widened
+from objstore.policy.minio_statements import Widening, wider_deny
 from objstore.policy.statement import Policy
 
 __all__ = ["Directory", "PolicyUses", "Role", "compiled_policy", "link_caller"]
@@ -117,10 +119,11 @@ class Directory(RecordStore):
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._quotas: dict[CanonicalId, Quota] = {}
-        self.ldap = LdapView(self.policy_text, compiled_policy)
+        self.has_minio_dialect = False
+        self.ldap = LdapView(self.policy_text, self.compiled)
         self.oidc = OidcView(
             lambda name: self._records.get(item_key(OIDC_ACCOUNT, Kind.POLICY, name)),
-            compiled_policy,
+            self.compiled,
         )
         self.fixed_account = fixed_account
         """Returns root or an account from the settings by name."""
@@ -435,6 +438,15 @@ class Directory(RecordStore):
 
     # --- permissions
 
+    def compiled(self, text: str, widen: Widening = wider_deny) -> Policy:
+        """Compile a policy that a client wrote. `widen` applies in MinIO's dialect."""
+        return compiled_policy(text, widen if self.has_minio_dialect else None)
+
+    def in_dialect(self, caller: Caller) -> Caller:
+        if caller.has_minio_denies or not self.has_minio_dialect:
+            return caller
+        return dataclasses.replace(caller, has_minio_denies=True)
+
     def _sharer(self, account: CanonicalId, share: Share) -> Caller | None:
         """Return the caller of a share link, or None if its owner no longer exists."""
         owner: Caller | None
@@ -449,6 +461,9 @@ class Directory(RecordStore):
         return None if owner is None else link_caller(owner, share)
 
     def _caller(self, holder: _Holder) -> Caller:
+        return self.in_dialect(self._key_owner(holder))
+
+    def _key_owner(self, holder: _Holder) -> Caller:
         account, user, key = holder
         if isinstance(user, ServiceAccount):
             return self._service_caller(account, user)
@@ -480,16 +495,16 @@ class Directory(RecordStore):
             caller,
             access_key=record.name,
             temporary=Temporary(record.created, record.expires or _NEVER, is_service_account=True),
-            policies=(compiled_policy(record.policy),) if record.policy else None,
+            policies=(self.compiled(record.policy),) if record.policy else None,
         )
 
     def _boundary(self, holder: Entity) -> Policy | None:
         if not holder.boundary:
             return None
-        return compiled_policy(self.policy_text(holder.boundary) or _NOTHING)
+        return self.compiled(self.policy_text(holder.boundary) or _NOTHING)
 
     def _compiled(self, holder: Entity) -> tuple[Policy, ...]:
-        return tuple(compiled_policy(text) for _, text in self._policies(holder))
+        return tuple(self.compiled(text) for _, text in self._policies(holder))
 
     def _policies(self, user: Entity) -> Iterator[tuple[str, str]]:
         """Yield the name and text of each policy of a role, or of a user and its groups."""
@@ -530,6 +545,6 @@ def _reading_only(share: Share) -> str:
 
 
 @lru_cache(maxsize=4096)
-def compiled_policy(text: str) -> Policy:
+def compiled_policy(text: str, widen: Widening | None = None) -> Policy:
     """Compile a policy that was validated when it was stored."""
-    return compile_identity_policy(text.encode())
+    return widened(compile_identity_policy(text.encode()), text.encode(), widen)

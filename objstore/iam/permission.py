@@ -21,6 +21,7 @@ from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.policy.condition_keys import is_carried_by
 from objstore.policy.decision import decide
+from objstore.policy.source_ip import source_ip
 from objstore.policy.statement import AuthorizationRequest
 from objstore.s3.dates import iso_date
 
@@ -120,7 +121,7 @@ _FACTS: Final[Mapping[str, Callable[[IamCall], str | None]]] = {
     "aws:referer": lambda call: call.origin.referer,
     "aws:requestedregion": lambda call: call.origin.region,
     "aws:securetransport": lambda call: "true" if call.origin.is_encrypted else "false",
-    "aws:sourceip": lambda call: call.origin.peer,
+    "aws:sourceip": lambda call: source_ip(call.origin.peer),
     "aws:useragent": lambda call: call.origin.user_agent,
     "aws:viaawsservice": lambda _: "false",
     "iam:policyarn": lambda call: call.parameters.get("PolicyArn"),

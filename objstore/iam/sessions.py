@@ -34,6 +34,7 @@ from objstore.model.objects import Tags
 from objstore.model.rate_limits import Subject
 from objstore.model.snapshots import PINNED_ACTIONS, Pin
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
+from objstore.policy.minio_statements import minio_restrictions, wider_deny
 
 __all__ = ["Credentials", "Session", "Sessions", "limits_of", "with_limits"]
 
@@ -237,10 +238,14 @@ def with_limits(directory: Directory, owner: Caller, limits: str) -> Caller | No
 
 
 def _limited(directory: Directory, owner: Caller, session: Session, access_key: str) -> Caller:
-    policies = None
+    owner, policies = directory.in_dialect(owner), None
     if session.policies is not None:
         managed = filter(None, map(directory.policy_text, session.policy_arns))
-        policies = tuple(map(compiled_policy, (*session.policies, *managed)))
+        widen = wider_deny if session.role else minio_restrictions  # MinIO has no IAM roles.
+        policies = (
+            *[directory.compiled(text, widen) for text in session.policies],
+            *map(directory.compiled, managed),
+        )
     denials = session.denials
     if session.pin is not None:
         owner, denials = dataclasses.replace(owner, pin=session.pin), (*denials, _ONLY_READS)

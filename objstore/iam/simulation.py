@@ -115,7 +115,7 @@ class SimulationActions:
     ) -> Answer:
         name, _, key = resource.removeprefix(BUCKET_ARN).partition("/")
         bucket = await self._find_bucket(name) if resource.startswith(BUCKET_ARN) else None
-        facts = {**context, **caller.facts}
+        caller, facts = self._directory.in_dialect(caller), {**context, **caller.facts}
         question = AuthorizationRequest(caller.principal, action.lower(), resource, facts.get)
         rights = rights_of(caller, bucket)
         version = await self._version(call, bucket, key)

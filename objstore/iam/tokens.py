@@ -36,6 +36,7 @@ from objstore.observability import audit
 from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import compile_trust_policy
 from objstore.policy.principals import bind_principals
+from objstore.policy.source_ip import VIA
 from objstore.policy.statement import AuthorizationRequest, Policy
 from objstore.s3.dates import iso_date
 
@@ -190,7 +191,7 @@ class TokenActions:
         if arn and not (self._options.has_minio_dialect and _PLACEHOLDER.fullmatch(arn)):
             raise ValidationError("An LDAP user has its own policies. Omit RoleArn.")
         length_s = duration_s(call, "DurationSeconds", HOUR_S, _YEAR_S)
-        user = await self._ldap.users.sign_in(login, password, call.origin.peer)
+        user = await self._ldap.users.sign_in(login, password, call.origin.peer.removeprefix(VIA))
         caller = self._directory.ldap.caller(user.identity_id)
         if caller is None:
             raise ConcurrentModification("The LDAP user changed during the sign-in. Try again.")

@@ -24,6 +24,7 @@ from objstore.model.objects import BucketRecord, Conditions, Identity, ObjectVer
 from objstore.model.warehouse import BASE, ICEBERG_CATALOG_KEY, base_of
 from objstore.observability import audit
 from objstore.policy.caller import Caller, account_caller
+from objstore.policy.source_ip import peer_of
 from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
 from objstore.s3.inputs import (
     DeleteObjectInput,
@@ -217,7 +218,7 @@ class BucketFiles:
             name,
             S3Request(raw, row.method, self.bucket.name, name, Query((), {}), headers),
             self.services.clock.now(),
-            peer=(scope.get("client") or ("",))[0],
+            peer=peer_of(scope),
             request_tags=(),
             prefix=key if is_listing else None,
             encryption=None if operation == "PutObject" else {},

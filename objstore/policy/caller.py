@@ -64,6 +64,8 @@ class Caller:
     """The only bucket that the caller can access, and the snapshot of it that the caller reads; None without such a limit."""
     tenant: str = ""
     """The user, role or account behind the credentials (`objstore.policy.tenants`); empty for an anonymous caller."""
+    has_minio_denies: bool = False
+    """Whether a Deny in a bucket policy also covers what it would on MinIO."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
@@ -279,7 +281,7 @@ class _PartialFacts(Mapping[str, tuple[str, ...]]):
     """
 
     def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:
-        self._known = known
+        self._known, self.unknown = known, unknown
         self._unknown = tuple(f"{key}/" for key in unknown)
 
     def __getitem__(self, key: str) -> tuple[str, ...]:
@@ -294,6 +296,14 @@ class _PartialFacts(Mapping[str, tuple[str, ...]]):
 
     def __len__(self) -> int:
         return len(self._known)
+
+
+def _with_facts(
+    facts: Mapping[str, tuple[str, ...]], more: Mapping[str, tuple[str, ...]]
+) -> Mapping[str, tuple[str, ...]]:
+    """Add condition key values. Unknown claims stay unknown."""
+    known = {**facts, **more}
+    return _PartialFacts(known, facts.unknown) if type(facts) is _PartialFacts else known
 
 
 def in_session(
@@ -321,7 +331,7 @@ def in_session(
         caller,
         identity=msgspec.structs.replace(caller.identity, access_key=access_key, is_root=is_root),
         principal=principal,
-        facts={**caller.facts, **_tag_facts(tags), **facts},
+        facts=_with_facts(caller.facts, _tag_facts(tags) | facts),
         session=policies,
         temporary=temporary,
     )

@@ -42,7 +42,7 @@ _UNCERTAIN_KEYS: Final = ("aws:username", "ldap:username", "ldap:groups")
 
 
 class UnknownClaim(AccessDenied):
-    """Raised when a condition depends on `UncertainValues`, or on an OIDC claim that was ambiguous or too large to store.
+    """Raised when a condition depends on `UncertainValues`, a hidden client address, or an ambiguous or oversized OIDC claim.
 
     Such a value is not treated as absent, because that could bypass a Deny. The statement applies only if it is a Deny.
     """
@@ -61,6 +61,12 @@ class Condition(Struct, frozen=True):
 
     def holds(self, lookup: Lookup) -> bool:
         return self.test(lookup(self.key), lookup)
+
+    def may_hold(self, lookup: Lookup) -> bool:
+        try:
+            return self.holds(lookup)
+        except UnknownClaim:
+            return True
 
 
 def compile_condition(

@@ -22,6 +22,8 @@ from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
 from objstore.policy.conditions import Condition, UnknownOperator, compile_condition
 from objstore.policy.enforceability import actions_matching, fits, listed, unenforceable_parts
 from objstore.policy.minio import is_admin_action
+from objstore.policy.minio_actions import admin_equivalents
+from objstore.policy.minio_statements import Widening
 from objstore.policy.patterns import Patterns, no_values
 from objstore.policy.public import is_public
 from objstore.policy.statement import EVERYONE, Policy, Statement
@@ -34,6 +36,7 @@ __all__ = [
     "compile_identity_policy",
     "compile_trust_policy",
     "require_supported",
+    "widened",
 ]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
@@ -99,6 +102,34 @@ def compile_identity_policy(text: bytes) -> Policy:
 def compile_trust_policy(text: bytes) -> Policy:
     """Compile a role's trust policy, which lists the principals that may assume it. Raises `MalformedPolicy`."""
     return _compile(_read(text), _TrustStatement)
+
+
+def widened(policy: Policy, text: bytes, widen: Widening | None) -> Policy:
+    """Return a policy, compiled from `text`, with its restrictions as wide as on MinIO. Statements keep their numbers."""
+    if widen is None:
+        return policy
+    document, statements = _read(text), []
+    has_variables = document.get("Version") == _VERSION_WITH_VARIABLES
+    for old, written in zip(policy.statements, listed(document["Statement"]), strict=True):
+        if _IS_ANONYMOUS in old.conditions:  # The import has translated it.
+            statements.append(old)
+            continue
+        for part in widen(written):
+            rest = {name: value for name, value in part.items() if not name.endswith("Principal")}
+            new = (
+                old if part is written else _StatementReader(rest, old.number, has_variables).read()
+            )
+            if old.aliases is not None and not old.is_allow:
+                new = structs.replace(new, equivalents=admin_equivalents(old.aliases))
+            statements.append(
+                structs.replace(
+                    new,
+                    sid=old.sid,
+                    principals=old.principals,
+                    excludes_principals=old.excludes_principals,
+                )
+            )
+    return replace(policy, statements=tuple(statements))
 
 
 def require_supported(policy: Policy) -> Policy:

@@ -105,6 +105,8 @@ def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     for written, value in pairs:
         name = _NAMES.get(written.lower(), written)
         is_unset = name in _UNSET and value in (None, _UNSET[name])
+        if name == "Condition" and value is None:
+            raise ValueError("a restriction may have been lost")  # MinIO rejects it too.
         if not is_unset and members.setdefault(name, value) != value:
             raise ValueError(f"{name} has two values")
     return members

@@ -11,8 +11,16 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from objstore.policy.enforceability import actions_matching
+from objstore.policy.patterns import Patterns, no_values
 
-__all__ = ["covered", "narrowed_actions", "spelled", "widened_actions", "without_actions"]
+__all__ = [
+    "admin_equivalents",
+    "covered",
+    "narrowed_actions",
+    "spelled",
+    "widened_actions",
+    "without_actions",
+]
 
 _CHECKED_FOR: Final = {
     "GetObject": "GetObjectVersion",
@@ -52,6 +60,41 @@ _SPELLING: Final = {
     f"s3:{name}".lower(): f"s3:{name}"
     for name in " ".join((_OTHERS, *_CHECKED_FOR, *_CHECKED_FOR.values())).split()
 }
+_ATTACHMENTS: Final = (
+    "iam:Attach*Policy iam:Detach*Policy iam:Put*Policy iam:DeleteUserPolicy iam:DeleteGroupPolicy"
+)
+_ADMIN: Final = {
+    "CreateUser": "iam:CreateUser iam:CreateRole",
+    "CreateServiceAccount": "iam:CreateAccessKey",
+    "RemoveServiceAccount": "iam:DeleteAccessKey",
+    "ListServiceAccounts": "iam:ListAccessKeys",
+    "UpdateServiceAccount EnableUser DisableUser": "iam:UpdateAccessKey",
+    "AddUserToGroup": "iam:AddUserToGroup iam:CreateGroup",
+    "RemoveUserFromGroup": "iam:RemoveUserFromGroup iam:DeleteGroup",
+    "CreatePolicy": "iam:CreatePolicy* iam:SetDefaultPolicyVersion iam:Put*Policy",
+    "DeletePolicy": "iam:DeletePolicy*",
+    "GetPolicy": "iam:GetPolicy*",
+    "ListUserPolicies": "iam:ListPolicies",
+    "AttachUserOrGroupPolicy UpdatePolicyAssociation": _ATTACHMENTS,
+    "ConfigUpdate": "objstore:ManageCompression objstore:ManageTargets iam:CreateOpenIDConnectProvider",
+    "SetBucketTarget": "objstore:ManageTargets",
+    "SetBucketQuota": "objstore:PutBucketQuota",
+    "ServerInfo": "objstore:GetCluster",
+    **{
+        name: f"iam:{name}"
+        for name in ("DeleteUser", "GetUser", "ListUsers", "GetGroup", "ListGroups")
+    },
+}
+"""Maps MinIO's `admin:` actions to those with the same effect in the IAM API, the admin API and the console."""
+
+
+def admin_equivalents(aliases: Patterns) -> frozenset[str]:
+    return covered(
+        pattern
+        for names, patterns in _ADMIN.items()
+        if any(aliases.matches(f"admin:{name}", no_values) for name in names.lower().split())
+        for pattern in patterns.split()
+    )
 
 
 def covered(patterns: Iterable[str]) -> frozenset[str]:
@@ -63,11 +106,11 @@ def spelled(actions: AbstractSet[str]) -> list[str]:
     return [_SPELLING[action] for action in sorted(actions) if action in _SPELLING]
 
 
-def widened_actions(patterns: list[str]) -> list[str]:
+def widened_actions(patterns: list[str], *, has_alias: bool = True) -> list[str]:
     """Return a policy's action patterns, extended by the actions that those patterns cover only on MinIO."""
     named = covered(patterns)
     more = {action for action, checked in _CONTROLLED_BY.items() if checked in named}
-    if "s3:GetObjectVersion" in patterns:  # MinIO treats this exact name as an alias.
+    if has_alias and "s3:GetObjectVersion" in patterns:  # MinIO treats this exact name as an alias.
         more.add("s3:getobject")
     return patterns + spelled(more - named)
 

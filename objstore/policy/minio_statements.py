@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from typing import Any, Final, TypeAlias
 
@@ -29,10 +30,21 @@ from objstore.policy.minio_conditions import (
 )
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 
-__all__ = ["Written", "actions_of", "element_of", "missing_buckets", "restricted_statements"]
+__all__ = [
+    "Widening",
+    "Written",
+    "actions_of",
+    "element_of",
+    "minio_restrictions",
+    "missing_buckets",
+    "restricted_statements",
+    "wider_deny",
+]
 
 Written: TypeAlias = dict[str, Any]
 """A policy statement as parsed from JSON, before it is compiled."""
+Widening: TypeAlias = Callable[[Written], list[Written]]
+"""Returns the statements that take the place of a valid one in MinIO's dialect."""
 
 _ARN: Final = "arn:aws:s3:::"
 _ON_BUCKETS: Final = BUCKET_ACTIONS | {"s3:createbucket", "s3:listallmybuckets"}
@@ -66,6 +78,25 @@ def restricted_statements(written: list[Written]) -> tuple[list[Written], list[s
                 f"statement {number} {outcome}, because MinIO reads its {element} differently"
             )
     return converted, messages
+
+
+def minio_restrictions(statement: Written) -> list[Written]:
+    """Widen all restrictions, for a policy that MinIO would apply to the same request. What an Allow names stays allowed."""
+    if statement["Effect"] == "Allow":
+        return [_widened(statement)]
+    return [statement, *(one for one in restricted_statements([statement])[0] if one != statement)]
+
+
+def wider_deny(statement: Written) -> list[Written]:
+    """Widen only a Deny's actions and resources, for a policy whose conditions and variables may be written for AWS."""
+    if statement["Effect"] == "Deny" and "Action" in statement:
+        statement = _with(
+            statement, "Action", widened_actions(listed(statement["Action"]), has_alias=False)
+        )
+    if statement["Effect"] == "Deny" and "Resource" in statement and _is_on_buckets(statement):
+        resources = listed(statement["Resource"])
+        statement = _with(statement, "Resource", resources + missing_buckets(resources))
+    return [statement]
 
 
 def missing_buckets(resources: list[str]) -> list[str]:
@@ -119,7 +150,9 @@ def _is_on_buckets(statement: Written) -> bool:
 
     If so, MinIO appends a slash to the bucket's name (`BUCKET/`) before matching it against the statement's resources.
     """
-    return "Principal" not in statement and not actions_of(statement).isdisjoint(_ON_BUCKETS)
+    return element_of(statement, "Principal") not in statement and not actions_of(
+        statement
+    ).isdisjoint(_ON_BUCKETS)
 
 
 def _widened(statement: Written) -> Written:

@@ -109,9 +109,14 @@ class Statement(Struct, frozen=True, kw_only=True):
     their `admin:` names.
     """
 
+    equivalents: frozenset[str] = frozenset()
+    """Further actions that the statement covers in requests without an alias (`minio_actions.admin_equivalents`)."""
+
     def is_on(self, action: str, alias: str = "") -> bool:
         """Return whether the statement covers `action` (in lower case) or `alias`, which is MinIO's name for the same action."""
         if alias and self.aliases is not None and self.aliases.matches(alias, no_values):
+            return True
+        if not alias and action in self.equivalents:
             return True
         return self.actions.matches(action, no_values) != self.excludes_actions
 
@@ -135,7 +140,8 @@ class Statement(Struct, frozen=True, kw_only=True):
                 if not condition.holds(lookup):
                     return _NOT
         except UnknownClaim:
-            return _NOT if self.is_allow else reach
+            may_apply = not self.is_allow and all(one.may_hold(lookup) for one in self.conditions)
+            return reach if may_apply else _NOT
         return reach
 
     def _match_principal(self, principal: Principal) -> Reach:

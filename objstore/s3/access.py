@@ -21,7 +21,8 @@ from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.model.snapshots import PINNED_ACTIONS
 from objstore.policy.caller import Caller
 from objstore.policy.decision import ApplicablePolicies, Decision, Source, decide
-from objstore.policy.document import compile_bucket_policy
+from objstore.policy.document import compile_bucket_policy, widened
+from objstore.policy.minio_statements import Widening, minio_restrictions, wider_deny
 from objstore.policy.principals import bind_principals
 from objstore.policy.statement import AuthorizationRequest, Policy, Statement
 from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
@@ -37,6 +38,7 @@ __all__ = [
     "decision_on",
     "is_unrestricted",
     "may_read_tags",
+    "policies_for",
     "policy_of",
     "require",
     "require_implied",
@@ -172,9 +174,16 @@ def with_current(
 
 def tests_object_tags(asked: AuthorizationContext) -> bool:
     """Tell whether any policy that applies to a request has a condition on the tags of a stored object."""
-    caller, of_bucket = asked.caller, asked.bucket and policy_of(asked.bucket)
-    policies = (*caller.policies, *(caller.session or ()), caller.boundary, of_bucket)
-    return any(policy and policy.tests_object_tags for policy in policies)
+    return any(policy.tests_object_tags for policy in policies_for(asked))
+
+
+def policies_for(asked: AuthorizationContext) -> list[Policy]:
+    caller, of_bucket = asked.caller, asked.bucket and policy_of(asked.bucket, asked.caller)
+    return [
+        one
+        for one in (*caller.policies, *(caller.session or ()), caller.boundary, of_bucket)
+        if one
+    ]
 
 
 def decision_on(asked: AuthorizationContext, action: str) -> Decision:
@@ -284,7 +293,7 @@ def rights_of(
         caller.policies,
         caller.boundary,
         caller.session,
-        policy_of(bucket),
+        policy_of(bucket, caller),
         lists_of(bucket, object_acl),
         block is not None and block.restrict_public_buckets,
     )
@@ -299,11 +308,15 @@ def rights_on(
     return rights if is_of_owner else _of_writer(rights, owner)
 
 
-def policy_of(bucket: BucketRecord) -> Policy | None:
+def policy_of(bucket: BucketRecord, caller: Caller | None = None) -> Policy | None:
     """Return the policy of a bucket, ready to decide; None without one."""
     if not bucket.policy:
         return None
-    return _compiled(bucket.policy, bucket.name, bucket.policy_ids)
+    widen = None
+    if caller is not None and caller.has_minio_denies:
+        # MinIO applies a bucket policy only to anonymous requests.
+        widen = wider_deny if caller.principal.account else minio_restrictions
+    return _compiled(bucket.policy, bucket.name, bucket.policy_ids, widen)
 
 
 def _may_let_in(bucket: BucketRecord | None) -> bool:
@@ -318,9 +331,11 @@ def _require_administrator(caller: Caller) -> None:
 
 
 @lru_cache(maxsize=1024)
-def _compiled(text: bytes, bucket: str, ids: tuple[tuple[str, str], ...]) -> Policy:
+def _compiled(
+    text: bytes, bucket: str, ids: tuple[tuple[str, str], ...], widen: Widening | None
+) -> Policy:
     """Compile what is stored: it was judged when it came."""
-    return bind_principals(compile_bucket_policy(text, bucket), ids)
+    return bind_principals(widened(compile_bucket_policy(text, bucket), text, widen), ids)
 
 
 def is_unrestricted(caller: Caller, bucket: BucketRecord | None) -> bool:

@@ -20,6 +20,7 @@ from objstore.model.object_lock import ObjectLock, Retention
 from objstore.model.objects import BucketRecord, Tags
 from objstore.policy.caller import Caller
 from objstore.policy.condition_keys import is_carried_by
+from objstore.policy.source_ip import source_ip
 from objstore.s3.copy_source import parse_source
 from objstore.s3.dates import iso_date
 from objstore.s3.encryption import CONDITION_HEADERS
@@ -85,7 +86,7 @@ class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
     now: Instant
     signed: Signed = Signed()
     peer: str = ""
-    """The client's IP address; empty if it is unknown."""
+    """The client's IP address, as `peer_of` returns it; empty for the server's own requests."""
     version_id: str | None = None
     object_tags: Tags | None = None
     object_acl: str | None = None
@@ -325,7 +326,7 @@ _FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
     ),
     "aws:resourceaccount": _owner_account,
     "aws:securetransport": lambda asked: "true" if asked.request.raw.scheme == "https" else "false",
-    "aws:sourceip": lambda asked: asked.peer or None,
+    "aws:sourceip": lambda asked: source_ip(asked.peer),
     "aws:useragent": _of_header("user-agent"),
     "aws:viaawsservice": lambda _: "false",
     "aws:principalisawsservice": lambda _: "false",

@@ -25,7 +25,7 @@ _FILE_NAME: Final = "${filename}"
 _HEADERS: Final = frozenset(
     {
         *("cache-control", "content-disposition", "content-encoding", "content-language"),
-        *("content-md5", "content-type", "expires"),
+        *("content-md5", "content-type", "expires", "if-match", "if-none-match"),
     }
 )
 _ABOUT_THE_FORM: Final = re.compile(

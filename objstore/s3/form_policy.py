@@ -63,10 +63,10 @@ class FormPolicy(msgspec.Struct, frozen=True, gc=False):
         if now > self.expires:
             raise _denied("Policy expired.")
         values = {name.lower(): value for name, value in fields.items()} | {"bucket": bucket}
-        sizes = None
+        ranges = []
         for condition in self.conditions:
             if condition.operator == _RANGE:
-                sizes = _sizes(condition)
+                ranges.append(_sizes(condition))
             elif not _holds(condition, values):
                 raise _denied(f"Policy Condition failed: {condition.text}")
         covered = {condition.field.lower().removeprefix("$") for condition in self.conditions}
@@ -76,7 +76,9 @@ class FormPolicy(msgspec.Struct, frozen=True, gc=False):
         ]
         if extra:
             raise _denied(f"Extra input fields: {', '.join(extra)}")
-        return sizes
+        if _BYTES.fullmatch(length := values.get("content-length", "")):
+            ranges.append((int(length), int(length)))
+        return (max(low for low, _ in ranges), min(high for _, high in ranges)) if ranges else None
 
 
 def _is_free(name: str) -> bool:

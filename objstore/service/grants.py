@@ -167,7 +167,7 @@ def _pass_role(
 def _statements(
     caller: Caller, bucket: BucketRecord, actions: tuple[str, ...]
 ) -> Iterator[Statement]:
-    for policy in filter(None, (*caller.policies, policy_of(bucket))):
+    for policy in filter(None, (*caller.policies, policy_of(bucket, caller))):
         for action in actions:
             yield from policy.on(action)
 

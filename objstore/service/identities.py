@@ -5,6 +5,7 @@ IDs derive from the name alone, so a user keeps its buckets when its key changes
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -45,7 +46,14 @@ class UserEntry:
 class Identities:
     """In-memory lookup by access key. Keys that are fixed at startup take precedence."""
 
-    def __init__(self, users: Iterable[UserEntry], others: Directory | None = None) -> None:
+    def __init__(
+        self,
+        users: Iterable[UserEntry],
+        others: Directory | None = None,
+        *,
+        has_minio_denies: bool = False,
+    ) -> None:
+        self.anonymous = dataclasses.replace(NOBODY, has_minio_denies=has_minio_denies)
         self._others = others
         self.sessions: Sessions | None = None
         """Set if the server issues temporary credentials."""
@@ -54,7 +62,9 @@ class Identities:
         self._names: dict[str, str] = {}
         for user in users:
             self._secrets[user.access_key] = user.secret_key
-            self._callers[user.access_key] = account_caller(_identity(user))
+            self._callers[user.access_key] = dataclasses.replace(
+                account_caller(_identity(user)), has_minio_denies=has_minio_denies
+            )
             self._names[account_named(user.name)] = user.name
 
     def display_name(self, account: str) -> str:

@@ -27,6 +27,7 @@ from objstore.model.names import (
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import BucketRecord, Identity, ObjectVersion, Tags
 from objstore.policy.author import Author
+from objstore.policy.source_ip import VIA
 from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.kind import Configuration
@@ -273,7 +274,9 @@ class Call(msgspec.Struct, frozen=True):
             return None
         at = self.now if self.clock is None else self.clock.now()
         cause = _CAUSES.get(self.operation)
-        return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
+        return Actor(
+            self.identity.access_key, self.source_ip.removeprefix(VIA), self.request_id, at, cause
+        )
 
 
 Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]

@@ -240,7 +240,7 @@ def fuzz_presigned(data: bytes) -> None:
     _authenticate(raw)
     with _refusals_are_answers():
         for name, value in hoisted_headers(raw.raw_query):
-            assert name.startswith(b"x-amz-")
+            assert name.startswith((b"x-amz-", b"content-", b"if-", b"cache-control", b"range"))
             assert not {0, 10, 13} & set(value)
     with _refusals_are_answers():
         query = parse_query(raw.raw_query)

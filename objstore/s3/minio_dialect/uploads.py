@@ -19,7 +19,6 @@ __all__ = ["IN_UPLOADS"]
 
 _ACL: Final = "x-amz-acl"
 _CREATIONS: Final = ("PutObject", "CopyObject", "CreateMultipartUpload")
-_STORED_HEADER: Final = re.compile(r"content-(?:type|disposition|encoding|language)|cache-control")
 _PASSIVE_TYPES: Final = {
     extension[1:].encode(): kind
     for extension, kind in (mimetypes.common_types | mimetypes.types_map).items()
@@ -30,19 +29,21 @@ _PASSIVE_TYPES: Final = {
 """Without HTML, SVG and XML, in which a browser would run an uploader's scripts."""
 
 
-def _from_link(request: S3Request) -> S3Request:
+def _without_unsigned_acl(request: S3Request) -> S3Request:
     query = request.query.first
     if "X-Amz-SignedHeaders" not in query or "X-Amz-Signature" not in query:
         return request  # Signature Version 2 does not cover the query.
     signed = {name.lower(): value for name, value in query.items()}
-    headers, raw = request.headers, request.raw
-    if _ACL in headers and _ACL not in signed["x-amz-signedheaders"].lower():
-        headers = without(headers, _ACL)
-        raw = replace(raw, headers=[pair for pair in raw.headers if pair[0] != _ACL.encode()])
-    stored = {
-        name: signed[name] for name in signed if name == _ACL or _STORED_HEADER.fullmatch(name)
-    }
-    return replace(request, raw=raw, headers={**stored, **headers})
+    if _ACL not in request.headers or _ACL in signed["x-amz-signedheaders"].lower():
+        return request
+    raw = replace(
+        request.raw, headers=[pair for pair in request.raw.headers if pair[0] != _ACL.encode()]
+    )
+    return replace(
+        request,
+        raw=raw,
+        headers=request.headers if _ACL in signed else without(request.headers, _ACL),
+    )
 
 
 def _empty_folder(request: S3Request) -> S3Request:
@@ -92,10 +93,10 @@ def _with_fields(decode: Decoder, request: S3Request, document: Any, **fields: o
 IN_UPLOADS: Final = (
     Difference(
         (*_CREATIONS, "UploadPart"),
-        "a presigned URL ignores `Content-Type` and similar headers in its query, and rejects an unsigned `x-amz-acl`",
-        "it stores the former, and ignores the latter",
+        "a presigned URL rejects an unsigned `x-amz-acl`",
+        "it ignores that header",
         "MinIO's SDKs sign parameters, but no headers",
-        request=_from_link,
+        request=_without_unsigned_acl,
     ),
     Difference(
         _CREATIONS,

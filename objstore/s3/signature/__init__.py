@@ -3,6 +3,7 @@
 from objstore.s3.signature.canonical import SignedParts
 from objstore.s3.signature.chunked import ChunkChain
 from objstore.s3.signature.form import SIGNATURE_FIELDS
+from objstore.s3.signature.hoisting import hoisted_headers, with_signed_headers
 from objstore.s3.signature.keys import (
     CredentialSource,
     SigningKey,
@@ -18,7 +19,6 @@ from objstore.s3.signature.outcome import (
     PayloadMode,
     RegionPolicy,
 )
-from objstore.s3.signature.presigned import hoisted_headers
 
 __all__ = [
     "SIGNATURE_FIELDS",
@@ -37,4 +37,5 @@ __all__ = [
     "derive_signing_key",
     "hoisted_headers",
     "is_presigned",
+    "with_signed_headers",
 ]

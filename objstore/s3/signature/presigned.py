@@ -1,8 +1,6 @@
 """SigV4 in the query string: presigned URLs (s3 rules 2.3).
 
 Each fault produces S3's exact error. A parameter may occur only once: a second `X-Amz-Signature`, in any spelling, is rejected.
-`hoisted_headers` returns the query parameters that may stand for headers. The caller merges them, and a real header takes
-precedence.
 """
 
 from __future__ import annotations
@@ -14,7 +12,6 @@ from typing import Final
 from objstore.model.errors import (
     AccessDenied,
     AuthorizationQueryParametersError,
-    InvalidArgument,
 )
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import CLOCK_SKEW_MS_MAX, PRESIGNED_EXPIRES_S_MAX
@@ -24,7 +21,6 @@ from objstore.s3.signature.canonical import (
     SignedParts,
     canonical_query,
     decode_component,
-    query_pairs,
 )
 from objstore.s3.signature.outcome import (
     UNSIGNED,
@@ -43,7 +39,7 @@ from objstore.s3.signature.verify import (
     verify,
 )
 
-__all__ = ["PRESIGNED_MARKERS", "authenticate_presigned", "hoisted_headers"]
+__all__ = ["PARAMETERS", "PRESIGNED_MARKERS", "authenticate_presigned"]
 
 _REQUIRED: Final = (
     b"x-amz-algorithm",
@@ -54,7 +50,7 @@ _REQUIRED: Final = (
     b"x-amz-expires",
 )
 _OPTIONAL: Final = (b"x-amz-security-token", b"x-amz-content-sha256")
-_PARAMETERS: Final = frozenset(_REQUIRED + _OPTIONAL)
+PARAMETERS: Final = frozenset(_REQUIRED + _OPTIONAL)
 
 PRESIGNED_MARKERS: Final = frozenset((b"x-amz-algorithm", b"x-amz-credential", b"x-amz-signature"))
 """Any of these names, in any case, makes a request a presigned one."""
@@ -68,9 +64,6 @@ _SIGNED_HEADERS: Final = re.compile(rb"[!-~]+")
 _EXPIRES: Final = re.compile(rb"-?[0-9]+")
 _EXPIRES_DIGITS_MAX: Final = 12
 _DATE_TEXT: Final = "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""
-
-_CONTROL: Final = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
-_NEVER_HOISTED: Final = ("x-amz-checksum-", "x-amz-sdk-checksum-algorithm")
 
 
 def authenticate_presigned(
@@ -123,7 +116,7 @@ def _parameters(pairs: QueryPairs) -> dict[bytes, bytes]:
     found: dict[bytes, bytes] = {}
     for name, value in pairs:
         lower = name.lower()
-        if lower not in _PARAMETERS:
+        if lower not in PARAMETERS:
             continue
         if lower in found:
             raise AuthorizationQueryParametersError(
@@ -197,36 +190,3 @@ def _payload(
     if header is not None and payload == UNSIGNED:
         return line, parse_payload(header)
     return line, payload
-
-
-_CONDITIONS: Final = frozenset({b"if-match", b"if-none-match"})
-"""Ignoring one of these conditions would let an upload overwrite an object that it should not."""
-
-
-def hoisted_headers(query: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the parameters of a signed query that stand for headers: `x-amz-*` and conditions (s3 rule 2.3.8).
-
-    Names are in lower case and values are decoded, in order of arrival. Authentication parameters are omitted, and so are
-    checksums, which a presigner computes over an empty body (2.3.9). Raises `InvalidArgument` for control characters: a line
-    break would let the signer of one URL inject headers into the responses to other requests.
-    """
-    hoisted: list[tuple[bytes, bytes]] = []
-    others = [
-        term for term in query.split(b"&") if term.partition(b"=")[0].lower() not in _PARAMETERS
-    ]
-    for encoded_name, encoded_value in query_pairs(b"&".join(others)):
-        name = encoded_name.lower()
-        is_header = name.startswith(b"x-amz-") or name in _CONDITIONS
-        if not is_header or name in _PARAMETERS or b"%" in name:
-            continue
-        text = name.decode("ascii")
-        if text.startswith(_NEVER_HOISTED):
-            continue
-        value = decode_component(encoded_value)
-        if _CONTROL.search(value):
-            raise InvalidArgument(
-                "A query parameter that replaces a header must not contain control characters.",
-                argument_name=text,
-            )
-        hoisted.append((name, value))
-    return hoisted

@@ -70,10 +70,11 @@ def authenticate_presigned_v2(
     """
     terms = _terms(parts.query)
     parameters = _parameters(terms)
+    _check_unambiguous(terms)
     expires = parameters[b"Expires"]
     _check_validity(expires, now)
     signed = _headers_of(terms) | headers
-    payload = _payload(headers)
+    payload = _payload(signed)
     # A raw plus in a query reads as a space, but base64 has no space (s3 rule 2.5.3).
     provided = parameters[b"Signature"].replace(b" ", b"+")
     texts = [
@@ -163,6 +164,18 @@ def _parameters(terms: _Terms) -> dict[bytes, bytes]:
             f"Signature version 2 does not cover these query parameters, sign with version 4: {names}"
         )
     return found
+
+
+def _check_unambiguous(terms: _Terms) -> None:
+    """Values are signed unescaped, so one could absorb the next signed header or parameter, and so disable it."""
+    for name, value in terms:
+        inner = {part.partition(b"=")[0] for part in (value or b"").split(b"&")[1:]}
+        if (name in _SIGNED_QUERY and inner & _SIGNED_QUERY) or (
+            b"\n" in (value or b"") and _is_header(name)
+        ):
+            raise AccessDenied(
+                f"The value of {name.decode()} is ambiguous in signature version 2, sign with version 4"
+            )
 
 
 def _is_header(name: bytes) -> bool:

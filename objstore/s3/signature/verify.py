@@ -25,6 +25,7 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Instant
 from objstore.model.limits import CLOCK_SKEW_MS_MAX
+from objstore.policy.source_ip import PROXY_HEADERS
 from objstore.s3.errors import error_code
 from objstore.s3.signature.canonical import (
     SignedHeaders,
@@ -57,9 +58,6 @@ _HARMLESS: Final = re.compile(
     rb"x-amz-(?:(?:cf|sdk|checksum)-.*|user-agent|api-version|te|request-id|date|content-sha256|security-token)"
 )
 """Headers that have no effect, that only add a check, or that are verified in another way."""
-_PROXY_HEADERS: Final = frozenset(
-    {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-real-ip"}
-)
 _PROXY_ADVICE: Final = (
     "The request came through a proxy: configure it to forward the Host header unchanged (nginx: proxy_set_header Host "
     "$http_host), or set the URL that clients use: serve --public-url URL."
@@ -163,7 +161,7 @@ def _mismatch(
     request = _request(parts, canonical_path(parts.raw_path), claim.signed.lines(headers), claim)
     to_sign = string_to_sign(claim.timestamp, claim.scope.text, request)
     error = signature_mismatch(claim.signature, to_sign, claim.scope.access_key, request)
-    if not _PROXY_HEADERS.isdisjoint(headers):
+    if not PROXY_HEADERS.isdisjoint(headers):
         error.message = f"{error_code(error).message} {_PROXY_ADVICE}"
     return error
 

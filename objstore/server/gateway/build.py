@@ -342,7 +342,7 @@ def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
         UserEntry(user.name, user.access_key, user.secret_key.reveal())
         for user in settings.access.users
     ]
-    fixed = Identities(entries)
+    fixed = Identities(entries, has_minio_denies=settings.s3.minio_dialect)
     directory = Directory(
         parts.control,
         Sealer(bytes.fromhex(root.store_key.reveal()), os.urandom),
@@ -351,6 +351,7 @@ def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
         fixed_account=fixed.account_named,
         fixed_secret=fixed.fixed_secret,
     )
-    identities = Identities(entries, directory)
+    directory.has_minio_dialect = settings.s3.minio_dialect
+    identities = Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)
     identities.sessions = Sessions(directory.sealer, directory, identities.caller_of)
     return directory, identities

@@ -15,6 +15,7 @@ from objstore.api.body import Receive
 from objstore.api.respond import Send
 from objstore.console import API_PATH
 from objstore.model.errors import Unavailable
+from objstore.policy.source_ip import HIDES_CLIENT, VIA, peer_of
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -83,14 +84,13 @@ async def _with_all(scope: MutableMapping[str, Any], receive: Receive) -> Endpoi
         message = await receive()
         body += message.get("body", b"")
         more = message.get("more_body", False)
-    client = scope.get("client")
     return EndpointRequest(
         scope["method"],
         scope["raw_path"].decode("latin-1"),
         scope["query_string"],
         list(scope["headers"]),
         bytes(body),
-        client[0] if client else "",
+        peer_of(scope),
         scope["scheme"],
         scope.get("tls_version", ""),
     )
@@ -114,7 +114,8 @@ async def _run(app: Asgi, request: EndpointRequest) -> EndpointResponse:
         "root_path": "",
         "query_string": request.query,
         "headers": request.headers,
-        "client": (request.peer, 0),
+        "client": (request.peer.removeprefix(VIA), 0),
+        HIDES_CLIENT: request.peer.startswith(VIA),
     }
     sent: list[MutableMapping[str, Any]] = []
 

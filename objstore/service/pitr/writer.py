@@ -50,6 +50,7 @@ from objstore.model.objects import (
 )
 from objstore.model.restore_window import parse_totals
 from objstore.model.stored_form import Compression
+from objstore.policy.source_ip import VIA
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
 from objstore.service.ingest import Ingest
@@ -91,7 +92,9 @@ class Destination(NamedTuple):
     def actor(self, cause: Cause | None = None) -> Actor:
         """Return the author for the change log. The ID of the restore takes the place of a request ID."""
         requester = self.run.requester
-        return Actor(requester.access_key, requester.peer, self.run.id, cause=cause)
+        return Actor(
+            requester.access_key, requester.peer.removeprefix(VIA), self.run.id, cause=cause
+        )
 
 
 class _Copied(NamedTuple):
