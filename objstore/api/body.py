@@ -127,9 +127,9 @@ class RequestBody:
         while not is_begun() and not self._is_ended:
             await self._pump()
 
-    def expect(self, expectations: BodyExpectations) -> None:
+    def expect(self, expectations: BodyExpectations, payload_sha256: bytes | None = None) -> None:
         """Take what the beginning of the body states about its payload; only before the first read."""
-        self._expected = expectations
+        self._expected, self._payload_sha256 = expectations, payload_sha256
         if expectations.algorithm is not None:
             self.require(expectations.algorithm)
 

@@ -51,6 +51,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.warehouse import is_warehouse
 from objstore.observability import audit
 from objstore.policy.caller import Caller
+from objstore.policy.source_ip import peer_of
 from objstore.policy.tenants import tenant_of
 from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
@@ -70,13 +71,12 @@ from objstore.s3.signature import (
     Payload,
     PayloadMode,
     SignedParts,
-    hoisted_headers,
     is_presigned,
+    with_signed_headers,
 )
 from objstore.s3.snapshots import SNAPSHOT_HEADERS, snapshot_to_read, with_snapshot_headers
 from objstore.s3.target import parse_target
 from objstore.scheduling.ticket import CURRENT, Scheduler
-from objstore.service.identities import NOBODY
 from objstore.service.notifications import EventStream
 from objstore.service.permits import FindEncryption, FindVersion, Permits
 from objstore.service.ports import Call
@@ -475,7 +475,7 @@ class Pipeline:
             if token is not None and (token or not self._dialect.is_enabled):
                 return identities.session_of(proof.access_key, token, now)
             return identities.caller_of(proof.access_key)
-        return NOBODY
+        return self._identities.anonymous
 
     async def _bucket(
         self, exchange: Exchange, request: S3Request, operation: Operation
@@ -505,7 +505,6 @@ class Pipeline:
         proof: Authenticated | Anonymous,
         now: Instant,
     ) -> AuthorizationContext:
-        client = exchange.scope.get("client")
         signed = _NOT_SIGNED
         if isinstance(proof, Authenticated):
             signed = Signed(proof.mechanism, proof.timestamp)
@@ -517,7 +516,7 @@ class Pipeline:
             request,
             now,
             signed,
-            peer=client[0] if client else "",
+            peer=peer_of(exchange.scope),
             version_id=request.query.first.get("versionId"),
             region=self._region,
             encryption=None,
@@ -567,14 +566,10 @@ def _bucket_url(request: S3Request, public_url: str) -> str:
 
 
 def _with_hoisted(request: S3Request, raw_query: bytes) -> S3Request:
-    """Let signed `x-amz-*` query parameters stand for headers; a real header wins (s3 rule 2.3.8)."""
+    """Let signed query parameters stand for headers (s3 rule 2.3.8)."""
     if not is_presigned(request.query.first):
         return request
-    headers: dict[str, str] = {}
-    for raw_name, raw_value in hoisted_headers(raw_query):
-        name, value = raw_name.decode("ascii"), raw_value.decode("utf-8", "replace")
-        headers[name] = f"{headers[name]},{value}" if name in headers else value
-    headers.update(request.headers)
+    headers = with_signed_headers(request.headers, request.query.first, raw_query)
     return msgspec.structs.replace(request, headers=headers)
 
 

@@ -19,6 +19,7 @@ import httptools
 import structlog
 
 from objstore.model.limits import KIB
+from objstore.policy.source_ip import HIDES_CLIENT, PROXY_HEADERS
 from objstore.server.http.capacity import (
     COUNTED_BYTES_MIN,
 )
@@ -179,6 +180,8 @@ class HttpProtocol(HttpConnection):
         scope["raw_path"] = raw_path
         scope["path"] = decoded_path(raw_path)
         scope["headers"] = self.headers
+        if not PROXY_HEADERS.isdisjoint(by_name):
+            scope[HIDES_CLIENT] = True
         if self._is_from_proxy:
             self.limits.proxies.apply(scope)
         return scope

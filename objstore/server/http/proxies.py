@@ -13,6 +13,7 @@ from ipaddress import IPv6Address, ip_address
 from typing import Any, Final, NamedTuple
 
 from objstore.config.addresses import parse_network
+from objstore.policy.source_ip import HIDES_CLIENT
 
 __all__ = ["TrustedProxies"]
 
@@ -60,24 +61,27 @@ class TrustedProxies:
             elif name == b"x-forwarded-proto":
                 schemes += value.split(b",")
         if hops:
-            scope["client"] = (self._client(hops), 0)
+            address, scope[HIDES_CLIENT] = self._client(hops)
+            scope["client"] = (address, 0)
         if schemes:
             # Only the last value is certain to come from a proxy.
             scope["scheme"] = "https" if schemes[-1].strip(_BLANKS).lower() == b"https" else "http"
         if hops or schemes:
             scope["tls_version"] = ""  # the connection's version is the proxy's, not the client's
 
-    def _client(self, hops: list[bytes]) -> str:
-        """Return the rightmost hop that is not trusted; everything to its left is the client's own claim.
+    def _client(self, hops: list[bytes]) -> tuple[str, bool]:
+        """Return the rightmost hop that is not trusted, and whether it is unreadable or claims to forward for another client.
 
         An unreadable hop gives an empty address. The proxy's own would pass conditions meant for the internal network.
         """
         hop = _UNKNOWN
-        for text in reversed(hops):
-            hop = self._hop(text.strip(_BLANKS))
+        while hops:
+            hop = self._hop(hops.pop().strip(_BLANKS))
             if not hop.is_trusted:
                 break
-        return hop.address
+        return hop.address, not hop.address or any(
+            self._hop(one.strip(_BLANKS)) != hop for one in hops
+        )
 
     def _hop(self, text: bytes) -> _Hop:
         match = _HOP.fullmatch(text)
