@@ -14,6 +14,7 @@ from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import find_policy, find_role, find_user
 from objstore.iam.managed import CHARACTERS_MAX, VERSIONS_MAX, PolicyActions
+from objstore.iam.oidc_keys import OidcKeys
 from objstore.iam.providers import ProviderActions
 from objstore.iam.records import Kind
 from objstore.iam.roles import RoleActions
@@ -92,8 +93,10 @@ def actions_of_iam(
         *(roles.create_role, roles.get_role, roles.list_roles, roles.delete_role),
         *(roles.update_assume_role_policy, roles.update_role_description),
     ]
+    handlers = {_name_of(handler): handler for handler in named}
     return {
-        **{_name_of(handler): handler for handler in named},
+        **handlers,
+        **OidcKeys(directory).actions(handlers),
         **AttachmentActions(directory, Kind.USER).actions(),
         **AttachmentActions(directory, Kind.GROUP).actions(),
         **AttachmentActions(directory, Kind.ROLE).actions(),

@@ -34,11 +34,6 @@ def _client_version(directory: Directory, client: str) -> str | None:
     return dict(found[1].client_versions).get(client_id, str(found[1].created))
 
 
-def _oidc_secret(directory: Directory, provider_id: str) -> str | None:
-    found = directory.oidc.providers.get(provider_id)
-    return None if found is None else directory.sealer.derive(f"oidc {found.client_secret}")[:16]
-
-
 def _ldap_generation(directory: Directory, identity_id: str) -> str | None:
     user = directory.ldap.active(identity_id)
     return None if user is None else str(user.generation)
@@ -54,7 +49,7 @@ _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
     "client": _client_version,
     "ldap": _ldap_generation,
     "ldap-groups": _ldap_departures,
-    "oidc": _oidc_secret,
+    "oidc": lambda directory, provider: directory.oidc.secret_version(provider),
     "role": _role_id,
     "policy": _policy_id,
 }

@@ -124,6 +124,7 @@ class Directory(RecordStore):
         self.oidc = OidcView(
             lambda name: self._records.get(item_key(OIDC_ACCOUNT, Kind.POLICY, name)),
             self.compiled,
+            sealer,
         )
         self.fixed_account = fixed_account
         """Returns root or an account from the settings by name."""
@@ -214,6 +215,8 @@ class Directory(RecordStore):
         return holder.key.is_active
 
     def _has_active_owner(self, account: CanonicalId, record: ServiceAccount) -> bool:
+        if record.oidc is not None:
+            return self.oidc.is_valid(record.oidc)
         if record.owner_id:
             user = self._by_id.get(record.owner_id)
             return user.has_active_key if user else self.ldap.active(record.owner_id) is not None
@@ -255,6 +258,10 @@ class Directory(RecordStore):
         if account is None or not isinstance(record, Entity):
             return None
         return Role(account, record)
+
+    def has_roles(self, account: CanonicalId) -> bool:
+        prefix = item_key(account, Kind.ROLE)
+        return any(name.startswith(prefix) for name in self._records)
 
     def role_caller(self, account: CanonicalId, name: str, session: str) -> Caller | None:
         """Return a role session with the role's current permissions, or None if the role no longer exists."""
@@ -483,7 +490,10 @@ class Directory(RecordStore):
 
     def _service_caller(self, account: CanonicalId, record: ServiceAccount) -> Caller:
         """Return the owner of a usable service account, in a session that the account's policy limits."""
-        caller = self.ldap.caller(record.owner_id)
+        caller = (
+            self.oidc.key_owner(record.oidc) if record.oidc else self.ldap.caller(record.owner_id)
+        )
+        issued = record.oidc.issued if record.oidc else record.created
         if caller is None:
             owner = (
                 self._by_id[record.owner_id]
@@ -494,7 +504,7 @@ class Directory(RecordStore):
         return in_session(
             caller,
             access_key=record.name,
-            temporary=Temporary(record.created, record.expires or _NEVER, is_service_account=True),
+            temporary=Temporary(issued, record.expires or _NEVER, is_service_account=True),
             policies=(self.compiled(record.policy),) if record.policy else None,
         )
 

@@ -1,4 +1,4 @@
-"""The users of the OIDC providers in the settings. Nothing about them is stored.
+"""The users of the OIDC providers in the settings. Only their access keys are stored (`oidc_keys.py`).
 
 A user has an implicit role, whose ID is `oidc/PROVIDER/POLICY,POLICY`. Sessions and the authors of bucket configurations hold
 that ID as they would hold an IAM role's. `PROVIDER` is a digest of the settings that decide who gets which policies, so
@@ -7,6 +7,8 @@ changing or removing those ends the access.
 
 from __future__ import annotations
 
+import base64
+import dataclasses
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Sequence
@@ -14,16 +16,46 @@ from typing import Final
 
 from objstore.config.oidc import OidcSettings
 from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
-from objstore.iam.records import ManagedPolicy, account_id_of, account_named, provider_arn
+from objstore.iam.claims import Claims
+from objstore.iam.rate_limits import oidc_user_name
+from objstore.iam.records import (
+    ManagedPolicy,
+    OidcSignIn,
+    account_id_of,
+    account_named,
+    provider_arn,
+)
+from objstore.iam.sealing import Sealer
 from objstore.model.objects import Identity
-from objstore.policy.caller import Caller, role_caller
+from objstore.model.rate_limits import Subject
+from objstore.policy.caller import Caller, role_caller, with_claims
 from objstore.policy.statement import Policy
 
-__all__ = ["JWT_PROVIDER", "OIDC_ACCOUNT", "OIDC_ROLE", "OidcView", "provider_id"]
+__all__ = [
+    "JWT_PROVIDER",
+    "KEY_ACTIONS",
+    "OIDC_ACCOUNT",
+    "OIDC_NAME_PREFIX",
+    "OIDC_ROLE",
+    "OidcView",
+    "as_oidc_user",
+    "owner_id_of",
+    "provider_id",
+    "provider_of",
+]
 
 OIDC_ACCOUNT: Final = account_named("root")
 OIDC_ROLE: Final = "oidc:user"
 """The name of the implicit roles. No IAM role has a colon in its name."""
+OIDC_NAME_PREFIX: Final = "oidc:"
+"""Starts a `UserName` that selects the keys of OIDC users."""
+KEY_ACTIONS: Final = {
+    "CreateAccessKey": "admin:createserviceaccount",
+    "ListAccessKeys": "admin:listserviceaccounts",
+    "UpdateAccessKey": "admin:updateserviceaccount",
+    "DeleteAccessKey": "admin:removeserviceaccount",
+}
+"""The IAM actions on those keys, with MinIO's names."""
 _ACCOUNT_ID: Final = account_id_of(OIDC_ACCOUNT)
 JWT_PROVIDER: Final = provider_arn(_ACCOUNT_ID, "jwt")
 """Stands for all these providers, so their claims are the condition keys `jwt:CLAIM`."""
@@ -36,16 +68,72 @@ def provider_id(one: OidcSettings) -> str:
     return hashlib.sha256(json.dumps(deciding).encode()).hexdigest()[:16]
 
 
+def provider_of(role_id: str) -> str:
+    return role_id.split("/")[1]
+
+
+def as_oidc_user(caller: Caller, claims: Claims) -> Caller:
+    """Add the user's claims and tenant, and the user name that MinIO derives, under which it may have stored objects."""
+    issuer, sub = claims.values.get("iss", ("",))[0], claims.values["sub"][0]
+    digest = hashlib.sha256(f"openid:{sub}:{issuer}".encode()).digest()
+    facts = {"aws:username": (base64.urlsafe_b64encode(digest).decode().rstrip("="),)}
+    name = oidc_user_name(issuer.rpartition("://")[2], sub).replace("\n", " ")
+    tenant = str(Subject(caller.identity.account_id, "oidc-user", name))
+    caller = dataclasses.replace(caller, facts={**caller.facts, **facts}, tenant=tenant)
+    return with_claims(caller, JWT_PROVIDER, claims.values, claims.unknown)
+
+
+def owner_id_of(caller: Caller, name: str = "") -> str:
+    """Return the `owner_id` of the caller's keys, if it is an OIDC user and `name` is empty or one of its own.
+
+    The ID includes the provider, because another one could sign a token with the same `iss` and `sub`.
+    """
+    role, _, session = caller.identity.name.partition("/")
+    if role != OIDC_ROLE:
+        return ""
+    user = caller.facts["aws:username"][0]
+    names = (user, session, caller.facts["jwt:sub"][0])
+    is_own = name in (
+        "",
+        user,
+        caller.identity.access_key,
+        *(OIDC_NAME_PREFIX + one for one in names),
+    )
+    return f"oidc/{provider_of(caller.facts['aws:userid'][0])}/{user}" if is_own else ""
+
+
 class OidcView:
     """Resolves implicit roles to their present policies."""
 
     def __init__(
-        self, find_policy: Callable[[str], object], compile_policy: Callable[[str], Policy]
+        self,
+        find_policy: Callable[[str], object],
+        compile_policy: Callable[[str], Policy],
+        sealer: Sealer,
     ) -> None:
+        self._sealer = sealer
         self._find_policy = find_policy
         self._compile = compile_policy
         self.providers: dict[str, OidcSettings] = {}
         """By `provider_id`. The gateway sets them."""
+        self.key_s_max = 0.0
+        """The longest lifetime of a new access key."""
+
+    def secret_version(self, provider: str) -> str | None:
+        found = self.providers.get(provider)
+        return None if found is None else self._sealer.derive(f"oidc {found.client_secret}")[:16]
+
+    def is_valid(self, sign_in: OidcSignIn) -> bool:
+        """Return whether a key may be used. It ends with any of its policies, which may have had a Deny."""
+        is_complete = len(self.policies(sign_in.role_id)) > sign_in.role_id.count(",")
+        return (
+            is_complete
+            and self.secret_version(provider_of(sign_in.role_id)) == sign_in.secret_version
+        )
+
+    def key_owner(self, sign_in: OidcSignIn) -> Caller | None:
+        caller = self.caller(sign_in.role_id, sign_in.name)
+        return caller and as_oidc_user(caller, Claims.unpacked(sign_in.claims))
 
     def role_id(self, provider: OidcSettings, names: Sequence[str]) -> str | None:
         """Return the ID of the role with those of the policies that exist, or None if none does.

@@ -13,6 +13,7 @@ from objstore.iam.call import IamCall
 from objstore.iam.denials import ActionDenial
 from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
+from objstore.iam.oidc_view import KEY_ACTIONS, OIDC_ACCOUNT, OIDC_NAME_PREFIX, owner_id_of
 from objstore.iam.owner_guard import protect_owner
 from objstore.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 from objstore.model.instant import MS_PER_SECOND
@@ -25,7 +26,7 @@ from objstore.policy.source_ip import source_ip
 from objstore.policy.statement import AuthorizationRequest
 from objstore.s3.dates import iso_date
 
-__all__ = ["question_of", "require", "require_on"]
+__all__ = ["names_oidc_user", "question_of", "require", "require_on", "require_on_oidc_keys"]
 
 _TAGGING_AT_CREATION: Final = {
     f"iam:Create{word}": f"iam:Tag{word}"
@@ -42,6 +43,11 @@ async def require(call: IamCall, directory: Directory, action: str) -> None:
     if service == "sts":
         audit.note_access(action, call.parameters.get("RoleArn") or "*")
         return  # the trust policy decides who may assume a role; the other actions need no Allow
+    if name in KEY_ACTIONS and names_oidc_user(call):
+        require_on_oidc_keys(
+            call, name, is_own=bool(owner_id_of(call.caller, call.parameters.get("UserName") or ""))
+        )
+        return
     try:
         resources = await RESOLVERS[name](directory, call)
     except ValidationError:
@@ -71,6 +77,29 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
             f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
             f"identity-based policy allows the {action} action"
         ) from ActionDenial(caller, action, resource.arn, decision)
+
+
+def names_oidc_user(call: IamCall) -> bool:
+    name = call.parameters.get("UserName")
+    return name.startswith(OIDC_NAME_PREFIX) if name else bool(owner_id_of(call.caller))
+
+
+def require_on_oidc_keys(call: IamCall, action: str, *, is_own: bool) -> None:
+    """Authorize an action on the access keys of OIDC users. A session without a policy needs no Allow for its user's keys."""
+    caller, arn = call.caller, f"arn:aws:iam::{call.account_id}:oidc-user/*"
+    is_limited = caller.session is not None or bool(
+        caller.temporary and caller.temporary.is_service_account
+    )
+    call = replace(call, is_self_service=is_own and not is_limited, alias=KEY_ACTIONS[action])
+    if action != "ListAccessKeys" and is_own and is_limited:
+        raise Denied("Sign in with an OIDC token and no session policy to change keys.")
+    require_on(call, f"iam:{action}", Resource(arn, arn))
+    if call.account != OIDC_ACCOUNT:
+        raise Denied("OIDC users belong to the root account.")
+    if action == "CreateAccessKey" and not is_own:
+        raise Denied(
+            "Only an OIDC user itself can create its keys, because its permissions come from its token."
+        )
 
 
 def _is_local_namesake(caller: Caller, resource: Resource) -> bool:

@@ -35,6 +35,7 @@ __all__ = [
     "LdapIdentity",
     "LdapMapping",
     "ManagedPolicy",
+    "OidcSignIn",
     "PolicyVersion",
     "Provider",
     "ServiceAccount",
@@ -194,6 +195,20 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     """The account that owned the bucket. Another tenant may get its name later."""
 
 
+class OidcSignIn(msgspec.Struct, frozen=True, array_like=True):
+    """What an OIDC user's access key keeps of the session that created it."""
+
+    role_id: str
+    """The implicit role, which names the provider and the policies (`oidc_view.py`)."""
+    name: str
+    """The role session name."""
+    claims: str
+    """`Claims.packed` of the OIDC token."""
+    issued: Instant
+    secret_version: str
+    """A keyed hash of the provider's client secret."""
+
+
 class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
     """An additional access key of a user or an account, optionally limited by a policy and an expiry time."""
 
@@ -203,7 +218,7 @@ class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
     owner: str
     """The name of the user or account at the time of creation."""
     owner_id: str
-    """The ID of that user, who can be an LDAP user; empty for the account itself."""
+    """The ID of that user, who can be an LDAP or OIDC user; empty for the account itself."""
     keys: tuple[AccessKey, ...]
     """Exactly one."""
     policy: str = ""
@@ -211,6 +226,7 @@ class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
     expires: Instant | None = None
     label: str = ""
     description: str = ""
+    oidc: OidcSignIn | None = None
 
 
 class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import base64
 import dataclasses
-import hashlib
 import hmac
 import secrets
 from collections.abc import Callable
@@ -23,7 +22,7 @@ from objstore.iam.anchors import anchor, is_intact
 from objstore.iam.claims import Claims
 from objstore.iam.directory import Directory, compiled_policy
 from objstore.iam.errors import PackedPolicyTooLarge
-from objstore.iam.oidc_view import JWT_PROVIDER
+from objstore.iam.oidc_view import JWT_PROVIDER, as_oidc_user
 from objstore.iam.rate_limits import oidc_user_name
 from objstore.iam.records import account_id_of
 from objstore.iam.sealing import Sealer
@@ -36,7 +35,7 @@ from objstore.model.snapshots import PINNED_ACTIONS, Pin
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
 from objstore.policy.minio_statements import minio_restrictions, wider_deny
 
-__all__ = ["Credentials", "Session", "Sessions", "limits_of", "with_limits"]
+__all__ = ["Credentials", "Session", "Sessions", "limits_of", "session_of", "with_limits"]
 
 _PREFIX: Final = "ASIA"
 _RANDOM_LETTERS: Final = 10
@@ -220,11 +219,14 @@ class Sessions:
         return _letters(self._sealer.derive(f"{_PREFIX}{random}").encode())[:_TAG_LETTERS]
 
 
+def session_of(caller: Caller) -> Session | None:
+    return caller.temporary.session if isinstance(caller.temporary, _FromToken) else None
+
+
 def limits_of(caller: Caller) -> str:
     """Return the policies, tags and claims of a caller's session, for work that outlasts it. Empty without a session."""
-    if not isinstance(caller.temporary, _FromToken):
+    if (session := session_of(caller)) is None:
         return ""
-    session = caller.temporary.session
     anchors = tuple(one for one in session.anchors if one.startswith("policy "))
     limits = msgspec.structs.replace(session, access_key="", parent="", anchors=anchors)
     return msgspec.json.encode(limits).decode()
@@ -264,17 +266,8 @@ def _limited(directory: Directory, owner: Caller, session: Session, access_key: 
         return caller
     claims = Claims.unpacked(session.claims)
     if session.provider == JWT_PROVIDER and not session.role:
-        caller = _as_oidc_user(caller, claims.values.get("iss", ("",))[0], claims.values["sub"][0])
+        return as_oidc_user(caller, claims)
     return with_claims(caller, session.provider, claims.values, claims.unknown)
-
-
-def _as_oidc_user(caller: Caller, issuer: str, sub: str) -> Caller:
-    """Add the user's tenant, and the user name that MinIO derives, under which it may have stored objects."""
-    digest = hashlib.sha256(f"openid:{sub}:{issuer}".encode()).digest()
-    facts = {"aws:username": (base64.urlsafe_b64encode(digest).decode().rstrip("="),)}
-    name = oidc_user_name(issuer.rpartition("://")[2], sub).replace("\n", " ")
-    tenant = str(Subject(caller.identity.account_id, "oidc-user", name))
-    return dataclasses.replace(caller, facts={**caller.facts, **facts}, tenant=tenant)
 
 
 def _letters(data: bytes) -> str:

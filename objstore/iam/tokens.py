@@ -112,7 +112,7 @@ class TokenActions:
 
     async def assume_role_with_web_identity(self, call: IamCall) -> Answer:
         """Issue credentials of a role for a token of an OIDC provider. The request is not signed."""
-        if self._directory.oidc.providers and not _ROLE.match(call.parameters.get("RoleArn") or ""):
+        if self._is_for_settings(call.parameters.get("RoleArn") or ""):
             return await self._assume_named_policies(call, "WebIdentityToken")
         name, arn = _session_name(call), call.parameters.text("RoleArn")
         account_id, _ = _parse_role(arn)
@@ -171,15 +171,30 @@ class TokenActions:
             provider=JWT_PROVIDER,
             claims=minio_claims(claims).packed(),
         )
-        return {**self._credentials(session), f"SubjectFrom{parameter}": claims["sub"]}
+        user = {"AssumedRoleId": caller.facts["aws:userid"][0], "Arn": caller.arn}
+        return {
+            **self._credentials(session),
+            "AssumedRoleUser": user,
+            f"SubjectFrom{parameter}": claims["sub"],
+        }
+
+    def _is_for_settings(self, arn: str) -> bool:
+        """Return whether a provider in the settings serves this RoleArn. In an account with roles, a typo stays an error."""
+        providers, role = self._directory.oidc.providers.values(), _ROLE.match(arn)
+        if role is None:
+            return bool(providers)
+        if all(one.role_policies for one in providers) or self._directory.role(role[1], role[2]):
+            return False
+        account = self._directory.account_numbered(role[1])
+        return account is None or not self._directory.has_roles(account)
 
     def _configured_provider(self, arn: str) -> OidcSettings:
-        for provider in self._directory.oidc.providers.values():
-            if provider.role_arn == arn:
-                return provider
+        """AWS's SDKs require a RoleArn, so an unknown one selects the provider whose claim names the policies."""
+        providers = {one.role_arn: one for one in self._directory.oidc.providers.values()}
+        if provider := providers.get(arn) or providers.get(""):
+            return provider
         raise ValidationError(
-            f"No OIDC provider in the settings has the RoleArn {arn!r}. Send the ARN that the server prints at its start for a "
-            "role policy, and none if a claim names the policies."
+            f"No OIDC provider in the settings has the RoleArn {arn!r}. Send the ARN that the server prints at its start."
         )
 
     async def assume_role_with_ldap_identity(self, call: IamCall) -> Answer:

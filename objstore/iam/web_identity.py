@@ -48,6 +48,7 @@ class _Standard(msgspec.Struct):
     aud: str | list[str] = []
     azp: str | None = None
     nbf: float = 0
+    iat: object = None
 
     @property
     def audiences(self) -> list[str]:
@@ -197,5 +198,6 @@ def _client_id(claims: _Standard, client_ids: tuple[str, ...]) -> str:
 def _check_times(claims: _Standard, now: Instant) -> None:
     if now >= claims.exp * MS_PER_SECOND:
         raise _ExpiredTokenException("Token must not be expired")
-    if now < (claims.nbf - _CLOCK_SKEW_S) * MS_PER_SECOND:
+    issued = claims.iat if isinstance(claims.iat, int | float) else 0
+    if now < (max(claims.nbf, issued) - _CLOCK_SKEW_S) * MS_PER_SECOND:
         raise InvalidIdentityToken("The token is not valid yet.")

@@ -216,6 +216,7 @@ COMPRESSION: Final = Feature(
 """Also the control-store item `compression` and those below `jobs/compress/`."""
 
 FEATURES: Final = (
+    Feature("access keys of OIDC users", 6, ("ServiceAccount.oidc",)),
     COMPRESSION,
     PART_CHECKSUMS,
     KEY_RESTORES,

@@ -6,7 +6,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -16,10 +16,12 @@ from objstore.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, Vali
 from objstore.iam.ldap_view import LDAP_ID_PREFIX
 from objstore.iam.lookup import own_user_name
 from objstore.iam.managed import managed_policy_text
+from objstore.iam.oidc_keys import OidcKeys, subject_of
+from objstore.iam.oidc_view import OIDC_NAME_PREFIX, owner_id_of
 from objstore.iam.owner_guard import protect_owner
-from objstore.iam.permission import require_on
+from objstore.iam.permission import require_on, require_on_oidc_keys
 from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Kind, LdapIdentity, ServiceAccount
+from objstore.iam.records import Kind, LdapIdentity, OidcSignIn, ServiceAccount
 from objstore.iam.resources import Resource
 from objstore.iam.users import chosen_key, new_id, new_secret, with_secret, with_status
 from objstore.model.instant import MS_PER_SECOND, Instant
@@ -32,6 +34,7 @@ __all__ = ["ROUTES"]
 
 _PER_OWNER_MAX: Final = 1000
 _LABEL_CHARACTERS_MAX: Final = 256
+_OIDC_NAME_CHARACTERS: Final = 43
 _EVERYTHING: Final = {"Effect": "Allow", "Action": ["*"], "Resource": ["*"]}
 
 
@@ -65,7 +68,7 @@ class _Owner(NamedTuple):
 
     @property
     def is_local_user(self) -> bool:
-        return bool(self.user_id) and not self.user_id.startswith(LDAP_ID_PREFIX)
+        return bool(self.user_id) and not self.user_id.startswith((LDAP_ID_PREFIX, "oidc/"))
 
 
 _FindOwner: TypeAlias = Callable[[AdminRequest, str | None, str], Awaitable[_Owner]]
@@ -93,6 +96,8 @@ async def _require(request: AdminRequest, action: str, user: str | None) -> None
 async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
     """Authorize an action on the service accounts of the named owner, by default the caller."""
     caller = request.call.caller
+    if oidc := await _oidc_owner(request, name or "", action):
+        return oidc
     is_own = not name or name == caller.identity.access_key
     if (is_own and request.directory.ldap.of_caller(caller)) or await request.is_ldap_dn(
         Kind.USER, name or ""
@@ -105,6 +110,20 @@ async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner
     if user is None:
         return _Owner(caller.identity.name, "")
     return _Owner(user, (await request.load(Kind.USER, user)).record.entity_id)
+
+
+async def _oidc_owner(request: AdminRequest, name: str, action: str) -> _Owner | None:
+    """Do the same if the name is an OIDC user's: the caller, or the `parentUser` of a key."""
+    call = request.call
+    if own := owner_id_of(call.caller, name):
+        require_on_oidc_keys(call, action, is_own=True)
+        return _Owner(call.caller.facts["aws:username"][0], own)
+    if len(name) == _OIDC_NAME_CHARACTERS:
+        for record, _ in await OidcKeys(request.directory).named(call, name):
+            if record.owner == name:
+                require_on_oidc_keys(call, action, is_own=False)
+                return _Owner(name, record.owner_id)
+    return None
 
 
 async def _ldap_owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
@@ -131,6 +150,11 @@ async def _ldap_owner(request: AdminRequest, name: str | None, action: str) -> _
 
 async def _require_on_key(request: AdminRequest, action: str, record: ServiceAccount) -> None:
     """Authorize an action on an existing service account."""
+    if record.oidc is not None:
+        require_on_oidc_keys(
+            request.call, action, is_own=record.owner_id == owner_id_of(request.call.caller)
+        )
+        return
     if record.owner_id.startswith(LDAP_ID_PREFIX):
         is_own = record.owner_id == request.call.caller.facts["aws:userid"][0]
         request.backend.ldap.require_on_keys(request.call, action, is_own=is_own)
@@ -187,7 +211,7 @@ async def _add(request: AdminRequest, find_owner: _FindOwner = _owner) -> dict[s
     )
     record = ServiceAccount(name, call.now, owner.name, owner.user_id, (key,))
     record = _updated(request, record, settings)
-    await directory.save(call.account, Kind.SERVICE_ACCOUNT, record, 0)
+    record = await OidcKeys(directory).save(call, record, 0)
     return {
         "credentials": {"accessKey": name, "secretKey": secret, "expiration": _expiration(record)}
     }
@@ -201,10 +225,11 @@ async def _update(request: AdminRequest) -> None:
     change, (record, revision) = request.document(_Update), await _load(request)
     audit.note_parameters({"Status": change.new_status}.get)
     await _require_on_key(request, "UpdateAccessKey", record)
-    if change.new_secret_key or change.new_policy or change.new_expiration:
+    if is_new := bool(change.new_secret_key or change.new_policy or change.new_expiration):
         await _require_on_key(request, "CreateAccessKey", record)  # the result amounts to a new key
     changed = _updated(request, record, change)
-    await request.directory.save(request.call.account, Kind.SERVICE_ACCOUNT, changed, revision)
+    grants = is_new or (changed.keys[0].is_active and not record.keys[0].is_active)
+    await OidcKeys(request.directory).save(request.call, changed, revision, grants=grants)
 
 
 def _updated(request: AdminRequest, record: ServiceAccount, change: _Update) -> ServiceAccount:
@@ -293,6 +318,23 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
             "ldapSpecificInfo": {"username": user and user.username},
         }
         policy = record.policy or _ldap_policy(request, user)
+    elif record.oidc is not None:
+        about = {
+            "configName": "_",
+            "userID": subject_of(record.oidc),
+            "userIDClaim": "sub",
+            "displayName": record.oidc.name,
+        }
+        provider |= {"userProvider": "openid", "openIDSpecificInfo": about}
+        may_read = (
+            record.owner_id == owner_id_of(request.call.caller)
+            or request.call.caller.identity.is_root
+        )
+        policy = record.policy or (
+            _merged(request.directory.oidc.policies(record.oidc.role_id).items())
+            if may_read
+            else ""
+        )
     else:
         policy = record.policy or await _implied_policy(request, _user_of(request, record))
     return {**_described(request, record), "policy": policy, **provider}
@@ -336,21 +378,24 @@ async def _list(request: AdminRequest) -> dict[str, Any]:
 
 async def _list_by_user(request: AdminRequest) -> dict[str, Any]:
     """List the service accounts of several users. Temporary credentials are not stored, so they cannot be listed."""
-    names, wanted = list(request.query.get("users", [""])), request.optional("listType")
-    if wanted == "sts-only":
-        raise AdminError(501, "NotImplemented", "Listing temporary credentials is not implemented.")
+    names, wanted = list(request.query.get("users", [""])), _list_type(request)
     if request.optional("all") == "true":
         await request.named("ListUsers").require("ListUsers")
         names = [user.name for user in await request.entities(Kind.USER)]
         names += [""] if request.call.caller.principal.is_account else []
     owners = [await _owner(request, name, "ListAccessKeys") for name in names]
+    if request.optional("all") == "true" and (
+        keys := await OidcKeys(request.directory).named(request.call, "*")
+    ):
+        require_on_oidc_keys(request.call, "ListAccessKeys", is_own=False)
+        owners += [_Owner(one.owner, one.owner_id) for one, _ in keys]
     found = {} if wanted == "users-only" else await _by_owner(request)
+    by_name: dict[str, list[dict[str, Any]]] = {}
+    for owner in dict.fromkeys(owners):
+        name = owner.name if owner.user_id else _account_name(request)
+        by_name.setdefault(name, []).extend(found.get(owner.user_id, ()))
     return {
-        owner.name if owner.user_id else _account_name(request): {
-            "serviceAccounts": found.get(owner.user_id),
-            "stsKeys": None,
-        }
-        for owner in owners
+        name: {"serviceAccounts": keys or None, "stsKeys": None} for name, keys in by_name.items()
     }
 
 
@@ -362,9 +407,7 @@ async def _list_ldap(request: AdminRequest) -> dict[str, Any]:
 
 async def _list_ldap_by_user(request: AdminRequest) -> dict[str, Any]:
     """List the service accounts of several LDAP users; with `all`, of those who have signed in or own keys."""
-    wanted = request.optional("listType")
-    if wanted == "sts-only":
-        raise AdminError(501, "NotImplemented", "Listing temporary credentials is not implemented.")
+    wanted = _list_type(request)
     if request.optional("all") == "true":
         request.backend.ldap.require(request.named("ListUsers").call, "ListUsers")
         request.backend.ldap.require(request.call, "ListAccessKeys")
@@ -379,7 +422,39 @@ async def _list_ldap_by_user(request: AdminRequest) -> dict[str, Any]:
     }
 
 
+async def _list_oidc(request: AdminRequest) -> list[dict[str, Any]]:
+    """List the keys of OIDC users. Providers have no names here, so all appear as the default one."""
+    names, call = (
+        [OIDC_NAME_PREFIX + name for name in request.query.get("users", ())] or [""],
+        request.call,
+    )
+    users: dict[str, dict[str, Any]] = {}
+    wanted = _list_type(request)
+    for name in ["*"] if request.optional("all") == "true" else names:
+        require_on_oidc_keys(call, "ListAccessKeys", is_own=bool(owner_id_of(call.caller, name)))
+        for record, _ in await OidcKeys(request.directory).named(call, name):
+            oidc = cast("OidcSignIn", record.oidc)
+            about = {
+                "minioAccessKey": record.owner,
+                "ID": subject_of(oidc),
+                "readableName": oidc.name,
+                "stsKeys": None,
+            }
+            keys = users.setdefault(record.owner_id, about).setdefault("serviceAccounts", [])
+            keys += [] if wanted == "users-only" else [_described(request, record)]
+    return [{"configName": "_", "users": list(users.values())}]
+
+
+def _list_type(request: AdminRequest) -> str:
+    if (wanted := request.optional("listType")) == "sts-only":
+        raise AdminError(501, "NotImplemented", "Listing temporary credentials is not implemented.")
+    return wanted
+
+
 ROUTES: Final = (
+    Route(
+        "GET", "idp/openid/list-access-keys-bulk", "ListServiceAccounts", _list_oidc, encrypts=True
+    ),
     Route(
         "PUT",
         "idp/ldap/add-service-account",

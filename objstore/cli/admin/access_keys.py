@@ -89,6 +89,8 @@ def print_key(
     key = {"access_key": created.findtext(".//AccessKeyId")}
     if not is_chosen:
         key["secret_key"] = created.findtext(".//SecretAccessKey")
+    if expires := created.findtext(".//Expiration"):
+        key["expiration"] = expires
     lines = [f"{name.replace('_', ' ').capitalize()}    {value}" for name, value in key.items()]
     echo_response(owner | key, lines, is_json=is_json)
     if not is_chosen:

@@ -230,12 +230,24 @@ async def add_key(
     await create_key(client, user_name, chosen_key(**credentials), is_json=is_json)
 
 
-@admin_command(key, "list", "List a user's access keys.", "key list backup", reads=True)
+@admin_command(
+    key,
+    "list",
+    "List a user's access keys.\n\nName an OIDC user as `oidc:NAME`, and all of them as `oidc:*`.",
+    "key list backup",
+    "key list 'oidc:*'",
+    reads=True,
+)
 @click.argument("user_name", metavar="USER")
 async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> None:
     found = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name)
     keys = [
         _fields(one, access_key="AccessKeyId", status="Status", created="CreateDate")
+        | (
+            _fields(one, expires="Expiration", user="UserName")
+            if one.findtext("Expiration")
+            else {}
+        )
         for one in found
     ]
     echo_response({"keys": keys}, ("  ".join(one.values()) for one in keys), is_json=is_json)

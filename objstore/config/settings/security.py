@@ -89,6 +89,13 @@ class AccessSettings:
         least=900,
         most=365 * _DAY_S,
     )
+    max_oidc_key_s: float | None = shared(
+        Kind.SECONDS,
+        "Maximum lifetime of an access key that an OIDC user creates. By default, it equals `max_session_s`.",
+        default=None,
+        least=900,
+        most=3650 * _DAY_S,
+    )
     oidc_providers: tuple[OidcSettings, ...] = shared(
         Kind.PROVIDERS,
         "OIDC providers whose users get policies by name, without IAM roles: tables with `config_url`, `client_id` and the "

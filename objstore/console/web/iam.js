@@ -3,7 +3,7 @@
 import { ask } from "./request.js";
 
 /** @typedef {{UserName: string, Arn: string, CreateDate: string}} User */
-/** @typedef {{AccessKeyId: string, Status: "Active" | "Inactive", CreateDate: string}} Key */
+/** @typedef {{AccessKeyId: string, Status: "Active" | "Inactive", CreateDate: string, Expiration?: string}} Key */
 /** @typedef {{AccessKeyId: string, SecretAccessKey: string}} NewKey */
 /** @typedef {{PolicyName: string, PolicyArn: string}} Attached */
 /**

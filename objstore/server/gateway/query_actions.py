@@ -59,6 +59,7 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
 ) -> Actions:
     """Return the handlers of each service by the names of their actions."""
     directory.oidc.providers = {provider_id(one): one for one in access.oidc_providers}
+    directory.oidc.key_s_max = access.max_oidc_key_s or access.max_session_s
     simulation = SimulationActions(directory, registry.find, identities.account_named, find_version)
     accounts = AccountActions(
         directory,

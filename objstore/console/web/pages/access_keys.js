@@ -42,7 +42,7 @@ export function AccessKeys({ owner, name, keys, none, reload }) {
 }
 
 /** @param {{owner: Owner, row: Key, act: import("./rights.js").Act}} props */
-function KeyRow({ owner, row: { AccessKeyId, Status, CreateDate }, act }) {
+function KeyRow({ owner, row: { AccessKeyId, Status, CreateDate, Expiration }, act }) {
   const isActive = Status === "Active";
   const isSessionKey = useSession()?.user?.access_key === AccessKeyId;
   const key = { ...owner, AccessKeyId };
@@ -69,6 +69,7 @@ function KeyRow({ owner, row: { AccessKeyId, Status, CreateDate }, act }) {
       h("span", { class: `state ${isActive ? "good" : ""}` }, t(isActive ? "key.on" : "key.off")),
       isSessionKey && h("span", { class: "state" }, t("key.session")),
       h("span", { class: "quiet" }, t("key.made", { time: formatTime(new Date(CreateDate)) })),
+      Expiration && h("span", { class: "quiet" }, t("key.expires", { time: formatTime(new Date(Expiration)) })),
     ),
     h(Menu, {
       label: t("actions-for", { name: AccessKeyId }),
