@@ -189,6 +189,11 @@ class CompressionApi:
         self, principal: AdminPrincipal, request: CompressionChange
     ) -> BucketCompression:
         bucket, setting = await self._bucket(principal, request), _setting(request)
+        is_unchanged = (
+            request.mode == "off" and not (await self._policy.setting_of(bucket)).is_enabled
+        )
+        if is_unchanged and not await self._policy.gate.could_be_available(COMPRESSION):
+            return await self._shown(bucket)  # Storing the setting would end the rollback.
         return await self._shown(
             await self._registry.update(
                 bucket, compression=None if request.mode == "inherit" else setting

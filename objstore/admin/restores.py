@@ -291,12 +291,12 @@ class RestoreViews:
             keys=(prefix,) if request.key else (),
         )
         feature = required_feature(run) or POINT_IN_TIME_RESTORE
-        if not (run.is_dry_run and await self._features.is_supported(feature)):
-            await self._features.require(feature)  # A dry run leaves the feature level as it is.
         async with self._starting:
             if first := await self._repeated(principal, bucket, request):
                 return shown_restore(first)
             await require_no_conflict(self._records, run)
+            if not (run.is_dry_run and await self._features.is_supported(feature)):
+                await self._features.require(feature)  # A dry run does not raise the level.
             await shielded(self._add(run, bucket))
         return shown_restore(run)
 

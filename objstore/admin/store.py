@@ -13,6 +13,7 @@ import msgspec
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import NEW_CLUSTER_KEY, mirrored_level
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory, KnownDrive
 from objstore.jobs.rebalance_progress import lack_of_space
@@ -24,7 +25,7 @@ from objstore.replication.locations import Drives
 from objstore.replication.scheme import write_quorum
 from objstore.storage.drive import DriveUsage
 
-__all__ = ["Cluster", "Drive", "HealthRequest", "RingShape", "StoreView"]
+__all__ = ["Cluster", "Drive", "FeatureLevel", "HealthRequest", "RingShape", "StoreView"]
 
 _ARCS_SHOWN: Final = 256
 _TIMEOUT_S: Final = 2.0
@@ -87,6 +88,14 @@ class Cluster(msgspec.Struct, frozen=True):
     """The retired drives that are empty and can be pulled. They are not in `drives`."""
 
 
+class FeatureLevel(msgspec.Struct, frozen=True):
+    """The feature level of the store. A release that does not support it cannot open the store."""
+
+    level: int
+    is_upgraded: bool
+    """Whether an older release has run the store."""
+
+
 class HealthRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The parameters of `GET health`."""
 
@@ -114,6 +123,17 @@ class StoreView:
             summary="Get the drives, ring and health of the store.",
             serve=self._cluster,
             action="objstore:GetCluster",
+        )
+        yield Operation(
+            method="GET",
+            path="feature-level",
+            summary="Get the feature level. This needs no permission, because any user's request can raise it.",
+            serve=self._feature_level,
+        )
+
+    async def _feature_level(self, _: AdminPrincipal, __: Nothing) -> FeatureLevel:
+        return FeatureLevel(
+            await mirrored_level(self.control), not await self.control.list(NEW_CLUSTER_KEY)
         )
 
     async def _cluster(self, _: AdminPrincipal, __: Nothing) -> Cluster:

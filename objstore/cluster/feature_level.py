@@ -207,7 +207,12 @@ class FeatureGate:
                 await _swap(self._control, item, level)
                 is_current = True
             elif await _swap(self._control, item, target):
-                _log.info("feature_level_raised", feature_level=target, feature=cause)
+                _log.info(
+                    "feature_level_raised",
+                    feature_level=target,
+                    feature=cause,
+                    effect="releases without this level can no longer open the store",
+                )
                 return []
 
     async def _is_new_cluster(self, target: int) -> bool:

@@ -76,6 +76,8 @@ class TargetRegistry:
         """Store a target. Return False if the name is taken and `replace` is not set. Raises `InvalidArgument`."""
         check_target(target)
         old = await self.find(target.name)
+        if old is not None and not replace:
+            return False
         if old is not None and old.option("accounts"):  # Omitting the option withdraws the grants.
             target = msgspec.structs.replace(target, options={"accounts": ROOT} | target.options)
         is_newer = target.options.keys() & _LEVEL_3_OPTIONS

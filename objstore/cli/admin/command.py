@@ -81,9 +81,13 @@ def _run(
     import asyncio  # noqa: PLC0415 - see the module docstring
 
     from objstore.cli.admin.client import administration  # noqa: PLC0415
+    from objstore.cli.admin.rollback_notice import rollback_notice  # noqa: PLC0415
 
     async def main() -> int:
-        async with administration(data, **options) as client:
+        async with (
+            administration(data, **options) as client,
+            rollback_notice(client, is_reading=options["is_reading"]),
+        ):
             try:
                 return await work(client) or 0
             except RequestError as error:

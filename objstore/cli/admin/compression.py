@@ -126,6 +126,11 @@ async def set_compression(
         found = await api.put(
             client, api.BucketCompression, "compression/bucket", bucket=bucket, **change
         )
+        if mode == "off" and found.is_inherited:
+            echo(
+                "The default is off, so nothing was stored. Repeat this command if you switch the default on.",
+                err=True,
+            )
     hint = (
         f"To compress existing objects, run `{suggest('compression start', bucket or 'BUCKET')}`."
     )
