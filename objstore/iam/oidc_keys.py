@@ -1,7 +1,7 @@
 """The access keys of the users of OIDC providers in the settings, and the IAM actions on them.
 
-Such a key is a service account that keeps the policy names and claims of a session. It must expire, because the server never learns
-that the provider has removed a user. `permission.require_on_oidc_keys` authorizes the requests.
+Such a key is a service account that keeps the policy names and claims of a session. It must expire, because the server never
+learns that the provider has removed a user. `permission.require_on_oidc_keys` authorizes the requests.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from objstore.iam.errors import (
     NoSuchEntity,
     ValidationError,
 )
-from objstore.iam.oidc_view import OIDC_NAME_PREFIX, owner_id_of, provider_of
+from objstore.iam.oidc_view import owner_id_of, provider_of
+from objstore.iam.parameters import OIDC_NAME_PREFIX
 from objstore.iam.permission import names_oidc_user
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, OidcSignIn, ServiceAccount

@@ -17,6 +17,7 @@ from typing import Final
 from objstore.config.oidc import OidcSettings
 from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
 from objstore.iam.claims import Claims
+from objstore.iam.parameters import OIDC_NAME_PREFIX
 from objstore.iam.rate_limits import oidc_user_name
 from objstore.iam.records import (
     ManagedPolicy,
@@ -35,7 +36,6 @@ __all__ = [
     "JWT_PROVIDER",
     "KEY_ACTIONS",
     "OIDC_ACCOUNT",
-    "OIDC_NAME_PREFIX",
     "OIDC_ROLE",
     "OidcView",
     "as_oidc_user",
@@ -47,8 +47,6 @@ __all__ = [
 OIDC_ACCOUNT: Final = account_named("root")
 OIDC_ROLE: Final = "oidc:user"
 """The name of the implicit roles. No IAM role has a colon in its name."""
-OIDC_NAME_PREFIX: Final = "oidc:"
-"""Starts a `UserName` that selects the keys of OIDC users."""
 KEY_ACTIONS: Final = {
     "CreateAccessKey": "admin:createserviceaccount",
     "ListAccessKeys": "admin:listserviceaccounts",

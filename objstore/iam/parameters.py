@@ -10,7 +10,7 @@ from typing import Final
 from objstore.iam.errors import InvalidInput, ValidationError
 from objstore.model.objects import Tags
 
-__all__ = ["PAGE_ITEMS_MAX", "TAGS_MAX", "Parameters"]
+__all__ = ["OIDC_NAME_PREFIX", "PAGE_ITEMS_MAX", "TAGS_MAX", "Parameters"]
 
 PAGE_ITEMS_MAX: Final = 1000
 TAGS_MAX: Final = 50
@@ -25,6 +25,8 @@ _NAMES: Final = frozenset(
 _NUMBERS: Final = frozenset({"MaxItems", "DurationSeconds", "MaxSessionDuration"})
 _NUMBER: Final = re.compile(r"[0-9]{0,18}")
 _PATH: Final = re.compile(r"/(?:[!-~]+/)?", re.ASCII)
+OIDC_NAME_PREFIX: Final = "oidc:"
+"""Starts a `UserName` that selects the access keys of OIDC users. `permission.require` rejects it in other actions."""
 _NEVER_VALID: Final = re.compile(r"[\x00\ud800-\udfff]")
 _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 """SDKs cannot parse a response with one of these, so a single description would break a whole listing."""
@@ -50,7 +52,7 @@ class Parameters:
         self._values = values
         for name, value in values.items():
             _validate(name, value)
-            if name in _NAMES:
+            if name in _NAMES and not (name == "UserName" and value.startswith(OIDC_NAME_PREFIX)):
                 self.name(name)  # An empty name must not fall back to the caller.
 
     def get(self, name: str) -> str | None:

@@ -13,8 +13,9 @@ from objstore.iam.call import IamCall
 from objstore.iam.denials import ActionDenial
 from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
-from objstore.iam.oidc_view import KEY_ACTIONS, OIDC_ACCOUNT, OIDC_NAME_PREFIX, owner_id_of
+from objstore.iam.oidc_view import KEY_ACTIONS, OIDC_ACCOUNT, owner_id_of
 from objstore.iam.owner_guard import protect_owner
+from objstore.iam.parameters import OIDC_NAME_PREFIX
 from objstore.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import Tags
@@ -48,6 +49,8 @@ async def require(call: IamCall, directory: Directory, action: str) -> None:
             call, name, is_own=bool(owner_id_of(call.caller, call.parameters.get("UserName") or ""))
         )
         return
+    if call.parameters.get("UserName"):
+        call.parameters.name("UserName")
     try:
         resources = await RESOLVERS[name](directory, call)
     except ValidationError:

@@ -63,11 +63,13 @@ class Side:
         for name in set(CALLERS):
             client = S3Client(S3Endpoint(self.endpoint.url, name, name and SECRET), SystemClock())
             self.clients[name] = await stack.enter_async_context(client)
+        return self
+
+    async def fill(self):
         for bucket in BUCKETS:
             await self.root.request("PUT", bucket)
             for key in OBJECTS:
                 await self._reset(bucket, key)
-        return self
 
     async def admin(self, route, document=None, method="PUT", **query):
         body = json.dumps(document).encode() if document else b""
@@ -124,6 +126,16 @@ async def new_policy(rng, old, name):
     raise AssertionError("MinIO rejects every policy")
 
 
+async def add_users(old):
+    for name in (*USERS, "direct"):
+        await old.admin("add-user", {"secretKey": SECRET, "status": "enabled"}, accessKey=name)
+    await old.admin("update-group-members", {"group": "staff", "members": USERS})
+    for name, user in SERVICE_ACCOUNTS.items():
+        await old.admin(
+            "add-service-account", {"accessKey": name, "secretKey": SECRET, "targetUser": user}
+        )
+
+
 async def change_everything(rng, old):
     world = {name: await new_policy(rng, old, name) for name in (*BUCKETS, *USERS, "staff")}
     for name in (*USERS, "staff"):
@@ -153,13 +165,9 @@ async def compare(servers, directory):
     counts, widened, world = Counter(), [], {}
     async with AsyncExitStack() as stack:
         old, new = [await Side(server).open(stack) for server in servers]
-        for name in (*USERS, "direct"):
-            await old.admin("add-user", {"secretKey": SECRET, "status": "enabled"}, accessKey=name)
-        await old.admin("update-group-members", {"group": "staff", "members": USERS})
-        for name, user in SERVICE_ACCOUNTS.items():
-            await old.admin(
-                "add-service-account", {"accessKey": name, "secretKey": SECRET, "targetUser": user}
-            )
+        for side in (old, new):
+            await side.fill()
+        await add_users(old)
         for seed in range(SEED, SEED + ROUNDS):
             rng = random.Random(seed)
             world |= await change_everything(rng, old)

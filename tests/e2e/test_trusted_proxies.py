@@ -19,6 +19,7 @@ PROXY, OTHER = "127.0.0.2", "127.0.0.1"
 OFFICE = {"X-Forwarded-For": "192.0.2.7", "X-Forwarded-Proto": "https"}
 PLAIN = OFFICE | {"X-Forwarded-Proto": "http"}
 ELSEWHERE = OFFICE | {"X-Forwarded-For": "192.0.2.7, 198.51.100.1"}
+CHAINED = OFFICE | {"X-Forwarded-For": "198.51.100.1, 192.0.2.7"}
 HTTPS_ONLY = {"Bool": {"aws:SecureTransport": "false"}}
 OFFICE_ONLY = {"NotIpAddress": {"aws:SourceIp": "192.0.2.0/24"}}
 
@@ -102,6 +103,32 @@ def test_an_untrusted_peer_does_not_share_the_proxys_trust(proxied):
         assert send(trusted, client, call, OFFICE) == 200
 
 
+@pytest.mark.parametrize(
+    ("bucket", "condition"),
+    [
+        ("internal", {"NotIpAddress": {"aws:SourceIp": "127.0.0.0/8"}}),
+        ("blocked", {"IpAddress": {"aws:SourceIp": "192.0.2.7"}}),
+    ],
+)
+def test_the_address_of_a_proxy_gives_no_access(proxied, bucket, condition):
+    call, client = guarded(proxied, bucket, condition), RawClient.of(proxied)
+    over_tls = guarded(
+        proxied, f"{bucket}-tls", condition | {"Bool": {"aws:SecureTransport": "true"}}
+    )
+    for source, headers in (
+        (OTHER, OFFICE),
+        (OTHER, {"X-Forwarded-For": OTHER}),
+        (OTHER, {"Forwarded": "for=192.0.2.7"}),
+        (PROXY, {"X-Real-IP": "192.0.2.7"}),
+        (PROXY, {"X-Forwarded-For": "unknown"}),
+        (PROXY, {"X-Forwarded-For": f"192.0.2.7, {OTHER}"}),
+    ):
+        with connect(proxied.port, source) as connection:
+            assert [send(connection, client, call, sent) for sent in (headers, {})] == [403, 200]
+            assert send(connection, client, over_tls, headers) == 200
+    assert "aws:SourceIp is unknown" in proxied.log_path.read_text()
+
+
 def test_iam_and_the_admin_api_see_the_client_in_every_worker():
     """Workers get the setting from the main process, and pass admin requests back to it."""
     with S3Server(arguments=("--workers", "2", "--trusted-proxy", "127.0.0.2/31")) as server:
@@ -121,8 +148,10 @@ def test_iam_and_the_admin_api_see_the_client_in_every_worker():
         )
         for call in calls * 8:
             with connect(server.port, PROXY) as connection:
-                statuses = [forward(connection, call, one) for one in (OFFICE, PLAIN, ELSEWHERE)]
-            assert statuses == [200, 403, 403], call
+                statuses = [
+                    forward(connection, call, one) for one in (OFFICE, PLAIN, ELSEWHERE, CHAINED)
+                ]
+            assert statuses == [200, 403, 403, 403], call
 
 
 def test_the_console_sees_the_browser(proxied, console_port):

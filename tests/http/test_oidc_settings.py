@@ -12,14 +12,17 @@ import anyio
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from objstore.api.minio import app
 from objstore.cli.server import translate
+from objstore.model.instant import MS_PER_DAY
+from objstore.s3.dates import iso_date
 from objstore.server.node import open_node
 from tests.http.conftest import Clock, Web, settings_for
 from tests.http.test_access_logs import Actor, enable_as, expect_delivery, expect_denial
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.iam import ROOT, Iam, Session
 from tests.kit.clients.issuer import running_issuer
-from tests.kit.clients.minio_admin import allow, deny, policy
+from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny, policy
 from tests.kit.clients.oidc import Federation
 
 ROLE = {"RoleArn": "arn:minio:iam:::role/nOybJqMNzNmroqEKq5D0EUsRZw0"}
@@ -141,6 +144,7 @@ def test_only_valid_tokens_of_the_client_get_its_role(start, issuer):
                 {"aud": [], "azp": CLIENT},
                 {"sub": ""},
                 {"exp": 1},
+                {"iat": 2**32},
                 {"iss": "x"},
             ):
                 assert (
@@ -275,3 +279,156 @@ def test_assume_role_is_lenient_only_in_the_dialect(start, run):
 
     anyio.run(lenient)
     run(strict)
+
+
+def test_an_unknown_role_selects_the_claim_unless_its_account_has_roles(start, issuer):
+    async def story():
+        async with start() as web:
+            token = issuer.token(web, policy="readwrite")
+            account = (await Iam(web, service="sts").do("GetCallerIdentity")).element("Account")
+            own = f"arn:aws:iam::{account}:role/typo"
+            assert await writes(web, await assume(web, token, RoleArn=own))
+            await Federation.create(web, issuer)
+            assert (await assume(web, token, RoleArn=own, RoleSessionName="job")).status == 403
+            for arn in ("arn:minio:iam:::role/dummy-internal", "arn:aws:iam::123456789012:role/x"):
+                assert await writes(web, await assume(web, token, RoleArn=arn))
+
+    anyio.run(story)
+
+
+@pytest.fixture
+def sign_in(issuer, monkeypatch):
+    """Return the clients of a new session, for MinIO's admin API and for IAM."""
+    monkeypatch.setattr(app, "derive_key", cheap_key)
+
+    async def signed_in(web, limit="", **claims):
+        session = Session(web, await assume(web, issuer.token(web, **claims), Policy=limit))
+        return Admin(web.as_user(*session.keys), session.token), Iam(
+            web, (*session.keys, session.token)
+        )
+
+    return signed_in
+
+
+def test_a_key_outlasts_its_session_and_expires(start, sign_in):
+    async def story():
+        async with start() as web:
+            ann, _ = await sign_in(web, policy="readwrite")
+            key = await ann.service_account("key")
+            too_late = iso_date(web.clock.at + 366 * MS_PER_DAY)
+            assert (
+                await ann.service_account("late", expiration=too_late)
+                == "XMinioAdminInvalidArgument"
+            )
+            assert (
+                await ann("update-service-account", {"newExpiration": iso_date(0)}, accessKey="key")
+                is None
+            )
+            web.clock.at += 29 * MS_PER_DAY
+            assert await key.s3() == [200, 200]
+        for change in ({"CLIENT_SECRET": "x"}, {"CLAIM_NAME": "x"}, {}):
+            async with start(**change) as web:
+                assert await Admin(web).using("key").s3() == [403 if change else 200] * 2
+        web.clock.at += MS_PER_DAY
+        async with start(MINIO_STS_DURATION="48h") as web:
+            assert await Admin(web).using("key").s3() == [403, 403]
+            ann, iam = await sign_in(web, policy="readwrite")
+            assert lifetime_s(web, await iam.do("CreateAccessKey")) == 172_800
+            assert len((await ann("list-service-accounts"))["accounts"]) == 1
+
+    anyio.run(story)
+
+
+def test_a_key_has_at_most_the_permissions_of_its_session(start, sign_in):
+    everything = policy(allow("*", Resource="*"))
+
+    async def story():
+        async with start() as web:
+            await define(web, "home", allow("s3:*", Resource="arn:aws:s3:::box/${jwt:email}"))
+            await define(web, "admin", allow("*", Resource="*"))
+            await define(web, "no-keys", deny("admin:CreateServiceAccount"))
+            is_guest = {"ForAnyValue:StringEquals": {"jwt:groups": "guests"}}
+            guard = await define(
+                web, "guard", deny("s3:PutObject", Resource=ALL, Condition=is_guest)
+            )
+            for name, claims, statuses in (
+                ("own", {}, [200, 200]),
+                ("other", {"email": "x"}, [403, 403]),
+                ("guest", {"groups": ["guests"]}, [403, 200]),
+                ("unknown", {"groups": [str(3**number) for number in range(150)]}, [403, 200]),
+            ):
+                user, _ = await sign_in(web, **{"policy": "home,guard", "email": "k"} | claims)
+                assert await (await user.service_account(name, policy=everything)).s3() == statuses
+            change = {"newSecretKey": "another-secret"}
+            assert (
+                await user("update-service-account", change, accessKey="own")
+                == "XMinioAdminInvalidArgument"
+            )
+            assert (
+                await Admin(web)("update-service-account", change, accessKey="own")
+                == "AccessDenied"
+            )
+            assert await user.service_account("roots", targetUser=ROOT[0]) == "AccessDenied"
+            await Iam(web).do("DeletePolicy", PolicyArn=guard)
+            assert await user.using("guest").s3() == [403, 403]
+            admin, _ = await sign_in(web, policy="admin")
+            reader = await admin.service_account(
+                "reader", policy=policy(allow("s3:Get*", Resource=ALL))
+            )
+            assert await reader.s3() == [403, 200]
+            assert (
+                await reader("update-service-account", {"newPolicy": policy()}, accessKey="reader")
+                == "AccessDenied"
+            )
+            assert (
+                await (await admin.service_account("parent")).service_account("child")
+                == "AccessDenied"
+            )
+            for limit, names in ((json.dumps(everything), "admin"), ("", "admin,no-keys")):
+                user, iam = await sign_in(web, limit, policy=names)
+                assert (
+                    await user.service_account("denied")
+                    == (await iam.send("CreateAccessKey")).code
+                    == "AccessDenied"
+                )
+
+    anyio.run(story)
+
+
+def test_its_user_and_administrators_list_and_revoke_a_key(start, sign_in):
+    async def story():
+        async with start() as web:
+            (ann, iam), root = await sign_in(web, policy="readwrite", email="ann"), Admin(web)
+            key = await ann.service_account("key")
+            info = await root("info-access-key", accessKey="key")
+            parent = info["parentUser"]
+            for client, query in ((ann, {}), (root, {"all": "true"}), (root, {"users": parent})):
+                (listed,) = (await client("list-access-keys-bulk", **query))[parent][
+                    "serviceAccounts"
+                ]
+                (provider,) = await client("idp/openid/list-access-keys-bulk", **query)
+                assert provider["users"][0]["serviceAccounts"] == [listed]
+            namesake, other = await sign_in(web, policy="readwrite", email="ann", sub="bob")
+            assert await namesake("delete-service-account", accessKey="key") == "AccessDenied"
+            assert (await Iam(web).send("CreateUser", UserName="oidc:ann")).status == 400
+            assert (
+                await root("add-user", {"secretKey": "eight888"}, accessKey="oidc:ann")
+                == "XMinioAdminInvalidArgument"
+            )
+            await Iam(web).do("CreateAccount", AccountName="tenant")
+            tenant = Session(web, await Iam(web).do("CreateAccountKey", AccountName="tenant"))
+            for stranger in (other, Iam(web, tenant.keys)):
+                assert (await stranger.send("ListAccessKeys", UserName="oidc:*")).status == 403
+                assert (
+                    await stranger.send("DeleteAccessKey", UserName="oidc:ann", AccessKeyId="key")
+                ).status in {403, 404}
+            for status, code in (("Inactive", 403), ("Active", 200)):
+                await iam.do("UpdateAccessKey", AccessKeyId="key", Status=status)
+                assert await key.s3() == [code, code]
+                assert (await Iam(web).do("ListAccessKeys", UserName="oidc:*")).element(
+                    "Status"
+                ) == status
+            await Iam(web).do("DeleteAccessKey", UserName="oidc:ann", AccessKeyId="key")
+            assert await key.s3() == [403, 403]
+
+    anyio.run(story)

@@ -17,8 +17,9 @@ from objstore.iam.ldap_view import LDAP_ID_PREFIX
 from objstore.iam.lookup import own_user_name
 from objstore.iam.managed import managed_policy_text
 from objstore.iam.oidc_keys import OidcKeys, subject_of
-from objstore.iam.oidc_view import OIDC_NAME_PREFIX, owner_id_of
+from objstore.iam.oidc_view import owner_id_of
 from objstore.iam.owner_guard import protect_owner
+from objstore.iam.parameters import OIDC_NAME_PREFIX
 from objstore.iam.permission import require_on, require_on_oidc_keys
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity, OidcSignIn, ServiceAccount

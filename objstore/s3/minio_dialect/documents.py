@@ -115,6 +115,12 @@ IN_DOCUMENTS: Final = (
         "django-minio-storage makes a bucket private with an empty policy",
         decode=_policy,
     ),
+    Difference(  # `policy.document.widened`
+        (),
+        "a Deny covers only what it names",
+        "it [also covers versions, and more](access.md#denies-in-minios-dialect)",
+        "policies that were written for MinIO rely on it",
+    ),
     Difference(
         ("GetBucketPolicy",),
         "an empty policy has one statement without effect",

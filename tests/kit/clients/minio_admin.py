@@ -32,8 +32,9 @@ def deny(*actions: str, **more: object) -> dict[str, Any]:
 class Admin:
     """Sends admin requests with one key pair. A call returns the JSON response, or the error code."""
 
-    def __init__(self, web: Any) -> None:
+    def __init__(self, web: Any, token: str = "") -> None:
         self.web = web
+        self._headers = (*MC, ("x-amz-security-token", token)) if token else MC
 
     def using(self, access_key: str, secret: str = SECRET) -> Admin:
         return Admin(self.web.as_user(access_key, secret))
@@ -46,7 +47,7 @@ class Admin:
             body = (document if isinstance(document, str) else json.dumps(document)).encode()
             body = encryption.encrypt(key, body) if route.decrypts else body
         path = name if name.startswith("/") else f"/minio/admin/v3/{name}"
-        answer = await self.web.ask(route.method, path, query.items(), MC, body)
+        answer = await self.web.ask(route.method, path, query.items(), self._headers, body)
         if answer.status >= 400:
             return json.loads(answer.body)["Code"]
         content = encryption.decrypt(key, answer.body) if route.encrypts else answer.body
