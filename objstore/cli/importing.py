@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import signal
 from contextlib import suppress
@@ -23,6 +24,7 @@ from objstore.cli.options import (
     option_group,
 )
 from objstore.cli.output import echo, format_size, json_result, show_progress
+from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
 from objstore.clock import SystemClock
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
@@ -30,7 +32,7 @@ from objstore.importer.options import ImportOptions, Location, MinioDrives, Secr
 from objstore.importer.report import Report
 from objstore.model.startup import StartupError
 from objstore.outbound.credentials import ProviderChain
-from objstore.outbound.s3 import S3Endpoint
+from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.server.process.allocator import keep_freed_memory
 
 __all__ = ["import_"]
@@ -188,12 +190,20 @@ def _run(options: ImportOptions, display: _Display) -> None:
 
     from objstore.importer.run import run_import  # noqa: PLC0415 - see above
 
+    async def read_level() -> object:
+        async with (
+            asyncio.timeout(LEVEL_TIMEOUT_S),
+            S3Client(options.destination.endpoint, SystemClock()) as client,
+        ):
+            return json.loads((await client.request("GET", "_", b"api/v1/feature-level")).body)
+
     async def main() -> None:
         task = asyncio.current_task()
         for number in (signal.SIGINT, signal.SIGTERM) if task else ():
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)  # type: ignore[union-attr] # checked above
         with suppress(asyncio.CancelledError):
-            await run_import(options, display.report, SystemClock(), display.tick)
+            async with rollback_notice(read_level, is_reading=options.dry_run or options.verify):
+                await run_import(options, display.report, SystemClock(), display.tick)
 
     keep_freed_memory()
     uvloop.run(main())

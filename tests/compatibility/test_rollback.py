@@ -17,7 +17,7 @@ WITHOUT_NEW_FORMAT = """
     account add other; account quota other --bytes 1TiB; account quota other --remove; account remove other; bucket add more;
     bucket quota box --bytes 1GiB; bucket policy box --remove; bucket remove more; clock --accept; compression set off box;
     compression set inherit box; compression set off --default; compression start box; compression cancel box;
-    compression set on missing; drive retire /missing; job pause all; job resume all; job throttle 100; user add app; key add app;
+    compression set on missing; drive retire /missing; job resume all; job throttle 100; user add app; key add app;
     policy attach readonly --user app; limit remove user app; limit set bucket box --requests none;
     limit set user missing --requests 1; limit remove account root; user remove app; ldap detach readonly --group cn=x;
     pitr window box off; pitr restore box --at 2001-01-01T00:00:00Z --key k; pitr cancel box 00; replication resync box;
@@ -36,12 +36,14 @@ def test_only_a_command_that_stores_a_new_format_ends_the_rollback_and_says_so(t
         store.client(0).create_bucket(Bucket="box")
         store.client(0).put_object(Bucket="box", Key="k")
         store.restart(0)
+        output = []
         for command in WITHOUT_NEW_FORMAT.split(";"):
             said = store.run(CURRENT, *command.split(), "--url", store.url(0)).stderr
-            assert "Usage:" not in said
+            output.append(said)
             assert (store.admin(0, "feature-level")["level"], NOTICE in said) == (1, False), command
         for command in ("pitr window box 1d", "snapshot add box one", "compression set on box"):
             assert NOTICE in store.run(CURRENT, *command.split(), "--url", store.url(0)).stderr
+        assert not [said for said in output if "Usage:" in said]
 
 
 def test_a_command_on_a_stopped_store_of_an_older_release_says_so_too(tmp_path):

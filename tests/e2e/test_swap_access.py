@@ -62,6 +62,8 @@ async def prepare(minio, rng):
         await add_users(side)
         await side.attach("direct", "readwrite")
         world = await change_everything(rng, side)
+        await side.admin("set-group-status", group="staff", status="enabled")
+        world["status"] = "enabled"
         world["limited"] = await new_policy(rng, side, "limited")
         await side.admin(
             "update-service-account", {"newPolicy": world["limited"]}, "POST", accessKey="limited"
@@ -107,6 +109,8 @@ def test_a_swap_allows_nothing_that_minio_denied(seed, tmp_path):
     with new_minio(tmp_path, 1) as minio:
         world = asyncio.run(prepare(minio, rng))
         before = asyncio.run(verdicts(minio, sessions, probes))
+    # Some random policies cannot be enforced. Leaving them out must grant nothing either.
+    minio.environment["OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES"] = "true"
     with swapped(minio):
         pairs = list(zip(before, asyncio.run(verdicts(minio, sessions, probes)), strict=True))
     widened = [

@@ -95,7 +95,13 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
         for path, methods in document["paths"].items():
             for method in methods:
                 is_own = (path, method) in {("/shares", "get"), ("/shares/{id}", "delete")}
-                is_filtered = path in {"/may", "/buckets", "/policy-warnings", "/warehouses"}
+                is_filtered = path in {
+                    "/may",
+                    "/buckets",
+                    "/policy-warnings",
+                    "/warehouses",
+                    "/feature-level",
+                }
                 # test_authorization_matrix.py calls these with a real restore.
                 is_filtered |= path.startswith("/restore")
                 if is_own or is_filtered or path.startswith("/sts/"):

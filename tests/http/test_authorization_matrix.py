@@ -26,6 +26,7 @@ ABOUT_THE_CALLER = {
         "GET shares",
         "DELETE shares/{id}",
         "GET policy-warnings",
+        "GET feature-level",
     ),
     *("POST sts/GetCallerIdentity", "POST sts/GetSessionToken"),
 }

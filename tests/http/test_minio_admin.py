@@ -281,6 +281,7 @@ REQUESTS = {
     "delete-service-account": (None, {"accessKey": "victim-key"}),
     "list-service-accounts": (None, {"user": "victim"}),
     "list-access-keys-bulk": (None, {"users": "victim"}),
+    "idp/openid/list-access-keys-bulk": (None, {"all": "true"}),
     "get-bucket-quota": (None, {"bucket": "box"}),
     "info": (None, {}),
     "get-config-kv": (None, {"key": "compression"}),

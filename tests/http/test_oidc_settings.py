@@ -413,7 +413,7 @@ def test_its_user_and_administrators_list_and_revoke_a_key(start, sign_in):
             assert (await Iam(web).send("CreateUser", UserName="oidc:ann")).status == 400
             assert (
                 await root("add-user", {"secretKey": "eight888"}, accessKey="oidc:ann")
-                == "XMinioAdminInvalidArgument"
+                == "AccessDenied"
             )
             await Iam(web).do("CreateAccount", AccountName="tenant")
             tenant = Session(web, await Iam(web).do("CreateAccountKey", AccountName="tenant"))

@@ -13,6 +13,7 @@ import click
 from objstore.cli.errors import RequestError, print_startup_error
 from objstore.cli.options import PATH, config_option, json_option, with_examples
 from objstore.cli.output import echo, with_store
+from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -81,12 +82,14 @@ def _run(
     import asyncio  # noqa: PLC0415 - see the module docstring
 
     from objstore.cli.admin.client import administration  # noqa: PLC0415
-    from objstore.cli.admin.rollback_notice import rollback_notice  # noqa: PLC0415
 
     async def main() -> int:
         async with (
             administration(data, **options) as client,
-            rollback_notice(client, is_reading=options["is_reading"]),
+            rollback_notice(
+                partial(client.api, "GET", "feature-level", timeout_s=LEVEL_TIMEOUT_S),
+                is_reading=options["is_reading"],
+            ),
         ):
             try:
                 return await work(client) or 0

@@ -33,7 +33,7 @@ from objstore.admin.snapshots import (
     PinnedCredentials,
     SnapshotDiff,
 )
-from objstore.admin.store import Cluster, FeatureLevel
+from objstore.admin.store import Cluster
 from objstore.admin.targets import Targets, TargetStatus, TargetTest
 from objstore.bucket_replication.verify import VerificationStep
 from objstore.cli.admin.client import AdminClient as Client
