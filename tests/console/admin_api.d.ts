@@ -248,6 +248,10 @@ declare namespace Api {
     older_writes: LossLimits | null;
     drive_tolerance: number;
   };
+  type FeatureLevel = {
+    level: number;
+    is_upgraded: boolean;
+  };
   type FeedBucket = {
     bucket: string;
   };

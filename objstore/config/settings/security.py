@@ -89,11 +89,11 @@ class AccessSettings:
         least=900,
         most=365 * _DAY_S,
     )
-    max_oidc_key_s: float | None = shared(
+    max_oidc_key_s: float = shared(
         Kind.SECONDS,
-        "Maximum lifetime of an access key that an OIDC user creates. By default, it equals `max_session_s`.",
-        default=None,
-        least=900,
+        "Maximum lifetime of an access key that an OIDC user creates. With 0, it equals `max_session_s`.",
+        default=0.0,
+        least=0,
         most=3650 * _DAY_S,
     )
     oidc_providers: tuple[OidcSettings, ...] = shared(

@@ -42,6 +42,7 @@ def test_refusals_take_a_bounded_place() -> None:
     asked = SimpleNamespace(
         caller=account_caller(ANONYMOUS),
         bucket=None,
+        peer="",
         operation=SimpleNamespace(scope=Scope.SERVICE),
     )
     for number in range(1500):
