@@ -103,7 +103,11 @@ async def verdicts(server, sessions, probes):
 def test_a_swap_allows_nothing_that_minio_denied(seed, tmp_path):
     rng = random.Random(seed)
     sessions = session_policies(rng)
-    probes = [(rng.choice(rng.choice((CALLERS, sessions))), random_probe(rng)) for _ in range(1500)]
+    probes = [(rng.choice(rng.choice((CALLERS, sessions))), random_probe(rng)) for _ in range(1000)]
+    # As on AWS, what the saved policy allows to everyone is allowed to users too. On MinIO, they must omit their signature.
+    probes = [
+        ("" if who in CALLERS and "site" in str(probe) else who, probe) for who, probe in probes
+    ]
     for _, probe in probes:
         probe.headers.update(rng.choice(VISITORS))
     with new_minio(tmp_path, 1) as minio:

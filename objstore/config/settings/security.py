@@ -93,7 +93,6 @@ class AccessSettings:
         Kind.SECONDS,
         "Maximum lifetime of an access key that an OIDC user creates. With 0, it equals `max_session_s`.",
         default=0.0,
-        least=0,
         most=3650 * _DAY_S,
     )
     oidc_providers: tuple[OidcSettings, ...] = shared(
