@@ -74,14 +74,11 @@ class TrustedProxies:
 
         An unreadable hop gives an empty address. The proxy's own would pass conditions meant for the internal network.
         """
-        hop = _UNKNOWN
-        while hops:
-            hop = self._hop(hops.pop().strip(_BLANKS))
+        hop, leftward = _UNKNOWN, (self._hop(text.strip(_BLANKS)) for text in reversed(hops))
+        for hop in leftward:
             if not hop.is_trusted:
                 break
-        return hop.address, not hop.address or any(
-            self._hop(one.strip(_BLANKS)) != hop for one in hops
-        )
+        return hop.address, not hop.address or any(other != hop for other in leftward)
 
     def _hop(self, text: bytes) -> _Hop:
         match = _HOP.fullmatch(text)
