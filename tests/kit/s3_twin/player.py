@@ -135,9 +135,10 @@ class S3Player:
         return text if version is None else f"{text}<VersionId>{self._real(version)}</VersionId>"
 
     def _outcome(self, row: ET.Element) -> tuple[str | None, ...]:
-        key, version = _text(row, "Key"), self._name(_optional(row, "VersionId"))
+        key, real = _text(row, "Key"), _optional(row, "VersionId")
+        version = real and (self._name(real) or "v0")
         if row.tag == "Error":
-            return "Error", key, version or "v0", _text(row, "Code")
+            return "Error", key, version, _text(row, "Code")
         marker = self._name(_optional(row, "DeleteMarkerVersionId"))
         if (marker is not None) != (_optional(row, "DeleteMarker") == "true"):
             raise AssertionError(f"half a delete marker: {ET.tostring(row)!r}")
