@@ -51,6 +51,10 @@ class IamImport:
             context.report,
         )
         self._admin, self._export = AdminClient(context, client), export
+        for kind, old, new in export.rename_invalid():
+            self._report.warn(
+                "", b"", f"{kind} {old}: IAM does not permit this name, so it becomes {new}"
+            )
         expired = {
             name
             for name, one in export.svcaccts.items()
@@ -88,16 +92,26 @@ class IamImport:
         for (kind, names), write in zip(self._names.items(), writers, strict=True):
             for name in names:
                 with self._reporting(kind, name):
-                    # An LDAP identity cannot be left out, so its writer blocks it.
-                    if kind not in self._external and (cause := self._export.obstacle(kind, name)):
-                        raise ItemError(cause)
-                    await write(name)
+                    await self._write(kind, name, write)
                 if (kind, name) in self._failed and self._note(kind, name):
                     with self._reporting(kind, name):
                         await self._revoke(kind, name)
         await self._remove_missing(*self._external, "group", "policy")
         await self._list_unknown()
         return not self._failed
+
+    async def _write(self, kind: Kind, name: str, write: Callable[[str], Awaitable[None]]) -> None:
+        # An LDAP identity cannot be left out, so its writer blocks it.
+        if kind not in self._external and (cause := self._export.obstacle(kind, name)):
+            raise ItemError(cause)
+        try:
+            await write(name)
+        except OutboundError as error:
+            if error.status not in (400, 404) or not self._export.is_disabled(kind, name):
+                raise
+            if self._note(kind, name):
+                await self._revoke(kind, name)
+            self._warn(kind, name, "it is left out, because it or its user was disabled")
 
     async def _choose_ldap_entities(self) -> None:
         """Import the policies of DNs if the destination has LDAP, and report all other external identities."""
@@ -157,6 +171,8 @@ class IamImport:
                 raise ItemError(_EXISTS)
             self._record("policy", name, _CLAIMED)
             await self._admin.put("add-canned-policy", document, name=name)
+            self._warn("policy", name, *warnings_for(exported))
+        elif self._options.overwrite and not is_free:
             self._warn("policy", name, *warnings_for(exported))
         if self._may_replace("policy", name):
             self._record("policy", name, _digest(grants(document)))
@@ -241,6 +257,13 @@ class IamImport:
         )
         user = account.parent if is_known else None
         if user is None and not is_root:
+            if self._is_orphan(account.parent):
+                self._warn(
+                    kind,
+                    name,
+                    f"it is left out, because its owner {account.parent} no longer exists",
+                )
+                return
             raise ItemError(
                 f"its owner {account.parent} is neither a user of MinIO nor its root user "
                 "(SOURCE_ACCESS_KEY, or MINIO_ROOT_USER for drives)"
@@ -270,8 +293,12 @@ class IamImport:
                 cause = f"its LDAP user {user} is missing, is disabled or has no policy"
                 self._warn(kind, name, f"it is skipped because {cause}")
                 return
-            self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
+        self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
         self._record(kind, name, _digest(state))
+
+    def _is_orphan(self, owner: str) -> bool:
+        """A former root user leaves keys without access. Only an in-place import knows the current one, if it was set."""
+        return self._options.is_in_place and owner != "minioadmin" and not is_dn(owner)
 
     async def _compare(
         self, name: str, present: dict[str, Any], user: str | None, policy: dict[str, Any]
@@ -368,7 +395,7 @@ class IamImport:
 
     def _fail(self, kind: Kind, name: str, reason: str) -> None:
         self._failed.add((kind, name))
-        self._report.fail("", b"", f"{kind} {name}: {reason}")
+        self._report.fail_setting("", f"{kind} {name}: {reason}")
 
     def _warn(self, kind: Kind, name: str, *reasons: str) -> None:
         for reason in reasons:

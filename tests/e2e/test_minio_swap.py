@@ -102,6 +102,7 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     with new_minio(tmp_path, drives) as minio:
         fill(minio)
         wanted = state(minio)
+        assert run(minio, "review-minio", *minio.drives) == "No findings.\n"
         assert "running MinIO" in run(minio, "server", *minio.drives, "--address=127.0.0.1:0")
     foreign = minio.drives[0] / "tmp/notes.txt"
     foreign.touch()
@@ -129,6 +130,32 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
         assert "has written" not in log.read_text()
     assert old_files(minio).keys() == {foreign, foreign.parent}
     assert "reader" in run(minio, "user", "list", *data)
+
+
+def test_stored_settings_quota_and_a_second_import_after_going_back(tmp_path):
+    with new_minio(tmp_path, 1) as minio:
+        fill(minio)
+        hook = f"endpoint={minio.endpoint_url}/minio/health/live"
+        minio.mc("admin", "config", "set", "minio", "notify_webhook:my-hook", hook)
+        minio.mc("admin", "config", "set", "minio", "api", "object_max_versions=50")
+        minio.mc("quota", "set", "minio/shards", "--size", "1MB")
+    minio.environment["OBJSTORE_WORKERS"] = "2"
+    assert "set MINIO_API_OBJECT_MAX_VERSIONS=off" in run(minio, "server", *minio.drives)
+    minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"] = "off"
+    with swapped(minio):
+        assert "object_max_versions" in run(minio, "status", "--data", *minio.drives)
+    del minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"]
+    (minio.drives[0] / STORE_NAME).rename(minio.drives[0] / ".objstore.old")
+    with minio:
+        minio.mc("admin", "config", "reset", "minio", "api")
+        minio.mc("event", "add", "minio/tmp", "arn:minio:sqs::my-hook:webhook", "--event", "put")
+        wanted = state(minio)
+    with swapped(minio, until="NOT SERVED"):
+        s3 = minio.client()
+        assert state(minio) == wanted
+        assert s3.get_bucket_notification_configuration(Bucket="tmp")["QueueConfigurations"]
+        with pytest.raises(s3.exceptions.ClientError, match="(?i)quota"):
+            s3.put_object(Bucket="shards", Key="more", Body=b"more")
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, extended(signal.SIGTERM)])

@@ -13,6 +13,7 @@ import click
 from objstore.cli.errors import RequestError, print_startup_error
 from objstore.cli.options import PATH, config_option, json_option, with_examples
 from objstore.cli.output import echo, with_store
+from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -83,7 +84,13 @@ def _run(
     from objstore.cli.admin.client import administration  # noqa: PLC0415
 
     async def main() -> int:
-        async with administration(data, **options) as client:
+        async with (
+            administration(data, **options) as client,
+            rollback_notice(
+                partial(client.api, "GET", "feature-level", timeout_s=LEVEL_TIMEOUT_S),
+                is_reading=options["is_reading"],
+            ),
+        ):
             try:
                 return await work(client) or 0
             except RequestError as error:
