@@ -64,7 +64,7 @@ from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
 )
 from objstore.replication.upload import CopySource
-from objstore.scheduling.costs import READ_BYTE_S
+from objstore.scheduling.costs import READ_BYTE_S, REQUEST_S
 from objstore.scheduling.memory import Hold, Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
@@ -250,7 +250,7 @@ class DataStore:
         try:
             while start < stop:
                 paid = min(stop - start, _allowed(spare), _CACHED_PIECE_BYTES)
-                await ticket.turn(paid * READ_BYTE_S)
+                await ticket.turn(max(paid * READ_BYTE_S, REQUEST_S))
                 if not ready:
                     most = _allowed(spare)
                     ready.extend(

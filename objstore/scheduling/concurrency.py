@@ -62,7 +62,7 @@ class ConcurrencyLimit:
         self._ticks: list[Samples] = []
         self._limits: Limits = {}
         self._limit_s, self._tick_at, self._rounds = inf, -inf, 0
-        self._baseline = self._others_baseline = self._open_count = 0.0
+        self._baseline = self._others_baseline = self._open_count = self._expires_at = 0.0
 
     async def report(self, sender: str, samples: Samples) -> Limits:
         """Take the last tick of a busy process, and return the limits for each process."""
@@ -75,8 +75,8 @@ class ConcurrencyLimit:
             self._ticks.append(_sum(one for _, one in self._reports.values()))
             lanes, length_s = _sum(self._ticks, len(self._ticks)), len(self._ticks) * TICK_S
             heaviest = max(lanes.values(), key=lambda lane: lane.load_s + lane.limited_s)
-            # A round lasts at least as long as a step.
-            is_over = heaviest.throughput * length_s > heaviest.load_s
+            # A round lasts longer than a step.
+            is_over = heaviest.throughput * length_s > _UNEQUAL * heaviest.load_s
             if is_over or len(self._ticks) > _BASELINE_ROUNDS:
                 self._ticks.clear()
                 others = [one for one in lanes.values() if one is not heaviest]
@@ -88,28 +88,26 @@ class ConcurrencyLimit:
     def _adapt(self, heaviest: Sample, others: list[Sample], length_s: float) -> None:
         others_throughput = sum(lane.throughput for lane in others)
         throughput = heaviest.throughput + others_throughput
-        # Several requests must keep a lighter lane in service for half of the time. A probe does not.
-        lighter = (lane for lane in others if lane.is_lighter_than(heaviest))
-        is_needed = any(
-            min(2 * one.steps, round(one.closed_per_s * length_s)) > 1 for one in lighter
-        )
+        active = [one for one in others if one.steps > 1 / 2 and one.is_lighter_than(heaviest)]
+        is_probe = all(round(one.closed_per_s * length_s) <= 1 for one in active)
         has_grown = heaviest.open_count > _UNEQUAL * (self._open_count + 1)
         is_alone = not any(lane.open_count or lane.closed_per_s for lane in others)
         self._rounds += 1
-        is_outdated = has_grown or is_alone or self._rounds > _BASELINE_ROUNDS
-        if is_outdated or (self._limit_s == inf and not is_needed):
+        is_outdated = is_probe if self._limit_s == inf else self._tick_at > self._expires_at
+        if has_grown or is_alone or is_outdated:
             self._limit_s, self._rounds, self._open_count = inf, 0, heaviest.open_count
         elif self._limit_s == inf:
             self._baseline += (throughput - self._baseline) / self._rounds
             if self._rounds > 1:  # The lighter lane may have begun during the first round.
                 self._limit_s = _FIRST_SHARE * heaviest.load_s
                 self._others_baseline = others_throughput
+                self._expires_at = self._tick_at + _BASELINE_ROUNDS * length_s
         elif heaviest.limited_s and throughput:
             gain = max(0, others_throughput - _UNEQUAL * self._others_baseline) / throughput
             required = self._baseline * (_THROUGHPUT_KEPT - _GAIN_WEIGHT * gain)
-            factor = max(required / throughput, 1 / _UNEQUAL if is_needed else 1 / _THROUGHPUT_KEPT)
+            factor = max(required / throughput, 1 / _UNEQUAL if active else 1 / _THROUGHPUT_KEPT)
             step_s = heaviest.load_s / (heaviest.steps or 1)
             self._limit_s = min(2, factor**2) * max(self._limit_s, step_s)
         else:
             self._baseline = (self._baseline + throughput) / 2
-            self._limit_s = (1 if is_needed else 2) * heaviest.load_s
+            self._limit_s = (1 if active else 2) * heaviest.load_s

@@ -12,6 +12,7 @@ is the cost of its steps so far, and the lane with the earliest time goes first.
 from __future__ import annotations
 
 import asyncio
+from bisect import insort
 from collections import deque
 from collections.abc import Awaitable, Callable
 from math import inf
@@ -96,10 +97,10 @@ class Lane:
 class Request:
     """The state that the queue keeps for one request."""
 
-    __slots__ = ("client", "lane", "spent_s", "step_at", "step_s")
+    __slots__ = ("client", "lane", "opened_at", "spent_s", "step_at", "step_s")
 
     def __init__(self, lane: Lane, client: Client | None = None) -> None:
-        self.lane, self.client = lane, client
+        self.lane, self.client, self.opened_at = lane, client, monotonic()
         self.spent_s = self.step_at = self.step_s = 0.0
         """`step_s` is the cost of the step in service, or 0."""
 
@@ -184,7 +185,10 @@ class FairQueue:
         """Wait for a turn. With `may_reject`, raises `SlowDown` instead of waiting in vain."""
         lane, loop = request.lane, asyncio.get_running_loop()
         waiter = _Waiter(loop.create_future(), request, cost_s, monotonic(), may_reject)
-        (lane.queue if may_reject or request.spent_s > _BURST_S else lane.begun).append(waiter)
+        if may_reject or request.spent_s > _BURST_S:
+            lane.queue.append(waiter)
+        else:  # The oldest request goes first, so that overload does not leave all half done.
+            insort(lane.begun, waiter, key=lambda one: one.request.opened_at)
         self._waiting[lane] = None
         self._release_soon()
         if not self._is_review_due:

@@ -63,9 +63,9 @@ class Hold:
         """Return the size to which the hold can grow while it leaves most of the free memory to others."""
         return (self.size + max(0, self._budget.free(self._key))) // (_OWNER_TIMES_FREE + 1)
 
-    async def take(self, size: int) -> None:
+    def take(self, size: int, *, is_urgent: bool = False) -> asyncio.Future[None]:
         """Wait until an empty hold has grown to `size`. The caller must release it even if the wait is cancelled."""
-        await self._budget.enqueue(self._key, self, size)
+        return self._budget.enqueue(self._key, self, size, is_urgent=is_urgent)
 
     def release(self) -> None:
         self.resize(0)
@@ -116,13 +116,15 @@ class MemoryBudget:
         self._by_use[key[1]] += change
         if held := self._held.pop(key, 0) + change:
             self._held[key] = held
-        if (change < 0 and self._waiting) or (self._paused and self.used_bytes > self.total_bytes):
+        is_over = self.used_bytes > self.total_bytes
+        if (change < 0 and self._waiting) or (is_over and self._paused):
             self._grant_soon()
 
-    def enqueue(self, key: _Key, hold: Hold, size: int) -> asyncio.Future[None]:
+    def enqueue(self, key: _Key, hold: Hold, size: int, *, is_urgent: bool) -> asyncio.Future[None]:
         granted = asyncio.get_running_loop().create_future()
         granted.add_done_callback(lambda _: self._grant_soon())  # for those behind a cancelled one
-        self._waiting.setdefault(key, deque()).append((granted, hold, size))
+        queue = self._waiting.setdefault(key, deque())
+        (queue.appendleft if is_urgent else queue.append)((granted, hold, size))
         self._grant_soon()
         return granted
 

@@ -45,9 +45,7 @@ class Ticket(Request):
     must repeat its authorization and its lookups.
     """
 
-    __slots__ = (
-        "_moved_bytes", "_needed", "_opened_at", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "waited_s",
-    )  # fmt: skip
+    __slots__ = ("_moved_bytes", "_needed", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "waited_s")  # fmt: skip
 
     def __init__(
         self,
@@ -66,7 +64,6 @@ class Ticket(Request):
         self._scheduler = scheduler
         self._needed: Hold | None = None
         self._spare: Hold | None = None
-        self._opened_at = monotonic()
 
     # --- turns
 
@@ -131,7 +128,7 @@ class Ticket(Request):
 
     def is_abandoned(self) -> bool:
         client = self.client
-        return bool(client and monotonic() - self._opened_at > LONG_WAIT_S and client.has_left())
+        return bool(client and monotonic() - self.opened_at > LONG_WAIT_S and client.has_left())
 
     def _is_shed(self) -> bool:
         is_crowd = self.lane.open_count > _CROWD_REQUESTS
@@ -195,7 +192,7 @@ class Ticket(Request):
             return
         try:
             async with asyncio.timeout(WAIT_S_MAX if self.is_open and may_reject else None):
-                await self._timed(hold.take(size))
+                await self._timed(hold.take(size, is_urgent=not may_reject))
         except TimeoutError:
             raise SlowDown("other requests use all of the memory") from None
         if may_reject and self.is_abandoned():

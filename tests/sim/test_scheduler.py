@@ -62,7 +62,9 @@ def test_a_light_tenant_is_served_quickly_and_costs_little(machine):
 @machines("cpu", "disk", "shared-disk")
 @pytest.mark.parametrize("size", [1, 8])
 def test_tenants_that_each_saturate_the_machine_get_similar_shares(machine, size):
-    few, many = run(machine, Clients("few", 8), Clients("many", CONNECTIONS // size, size=size))
+    """The limit cannot fall below one step in each process, so that much concurrency is needed for an equal share."""
+    few = Clients("few", max(8, size * machine.processes))
+    _, many = run(machine, few, Clients("many", CONNECTIONS // size, size=size))
     assert 1 / 2 < few.work / many.work < 2
     assert few.work + many.work > 0.65 * alone(machine).work
 

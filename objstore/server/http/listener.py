@@ -20,6 +20,7 @@ from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
 from objstore.model.instant import Clock
+from objstore.scheduling.fair_queue import WAIT_S_MAX
 from objstore.server.http.capacity import ConnectionLimits, ConnectionMemory
 from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
@@ -35,6 +36,7 @@ _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
 _SLOW_HANDSHAKE_S = 2.0
+_CROWDED_HANDSHAKES_MAX = 8
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
 """Connections accepted in one iteration of the event loop."""
@@ -90,6 +92,7 @@ class Listener:
         self._limits = ConnectionLimits(settings)
         self._tls = tls
         self._handshakes = asyncio.Semaphore(self._limits.handshakes_max)
+        self._handshakes_count = 0
         self._sockets: list[socket.socket] = []
         self._opening: dict[asyncio.Task[None], socket.socket] = {}
         """Connections that have no protocol yet, such as those in a TLS handshake; oldest first."""
@@ -179,9 +182,21 @@ class Listener:
             elif (await self._first_byte(connection)).isalpha():
                 await connect(self._refusal, connection)
             else:
-                await self._open_tls(connection)
+                await self._admit_tls(connection)
         except OSError:
             connection.close()
+
+    async def _admit_tls(self, connection: socket.socket) -> None:
+        """While memory is short, all but a few handshakes wait. Otherwise rejected clients that reconnect take all CPU time."""
+        if self._handshakes_count >= _CROWDED_HANDSHAKES_MAX:
+            until_s = self._limits.now_s + WAIT_S_MAX / 2
+            while self._limits.is_short_of_memory and self._limits.now_s < until_s:  # noqa: ASYNC110 - wakes one at a time
+                await asyncio.sleep(_SWEEP_S)
+        self._handshakes_count += 1
+        try:
+            await self._open_tls(connection)
+        finally:
+            self._handshakes_count -= 1
 
     async def _open_tls(self, connection: socket.socket) -> None:
         """Run only as many handshakes at once as memory allows. A slow one is cut if others wait."""

@@ -148,7 +148,7 @@ def test_a_request_waits_before_it_is_rejected(clock, waited_s, is_gone, reason)
         clock.now, client.is_gone = clock.now + waited_s, is_gone
         first.close()
         (outcome,) = await asyncio.gather(waiting, return_exceptions=True)
-        assert outcome is None if reason is None else reason in outcome.message
+        assert outcome == (waited_s > 1) if reason is None else reason in outcome.message
 
     asyncio.run(story())
 
