@@ -15,6 +15,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from tests.kit.control_simulation.caches import install_caches
 from tests.kit.control_simulation.cluster import Violation
 from tests.kit.control_simulation.etcd import EtcdModel
 from tests.kit.control_simulation.loop import SimulatedLoop
@@ -82,10 +83,13 @@ def main() -> int:
     parser.add_argument(
         "--keep-going", action="store_true", help="list all seeds that fail, without traces"
     )
+    parser.add_argument("--no-caches", action="store_true", help="repeat every query")
     options = parser.parse_args()
     if options.mutant:
         mutate(options.mutant)
     seams, seeds, has_failed = Seams(), range(options.seed, options.seed + options.count), False
+    if not options.no_caches:
+        install_caches(seams)
     for start in range(0, len(seeds), _BATCH):
         if not (pid := os.fork()):
             os._exit(play_batch(seams, seeds[start : start + _BATCH], options))

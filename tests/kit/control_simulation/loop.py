@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextvars import Context, ContextVar, copy_context
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from typing import Any, Final, TypeVar
@@ -13,7 +14,8 @@ from typing import Any, Final, TypeVar
 __all__ = ["PROCESS", "SimulatedLoop", "SimulatedProcess"]
 
 T = TypeVar("T")
-_Call = tuple[Callable[..., object], tuple[Any, ...], Context]
+_Call = Sequence[Any]
+"""A callback, its arguments and its context. Empty if it was cancelled."""
 
 _STEPS_PER_INSTANT_MAX: Final = 200_000
 
@@ -42,25 +44,18 @@ class SimulatedProcess:
     def resume(self) -> None:
         if self.is_alive:
             self.is_running, held, self.held = True, self.held, []
-            for callback, args, context in held:
-                asyncio.get_running_loop().call_soon(callback, *args, context=context)
+            loop: Any = asyncio.get_running_loop()
+            loop.ready.extend(held)
 
 
 PROCESS: Final = ContextVar[SimulatedProcess]("process")
 
 
-class _Timer:
-    __slots__ = ("args", "callback", "context")
+class _Handle(list[Any]):
+    """A `_Call` that can be cancelled."""
 
-    def __init__(self, callback: Callable[..., object] | None, args: Any, context: Context) -> None:
-        self.callback, self.args, self.context = callback, args, context
-
-    def cancel(self) -> None:
-        self.callback = self.args = None
-
-    def __call__(self) -> None:
-        if self.callback is not None:
-            self.callback(*self.args)
+    __slots__ = ()
+    cancel = list.clear
 
 
 class _Task(asyncio.Task[Any]):
@@ -80,8 +75,10 @@ class SimulatedLoop:
     def __init__(self) -> None:
         self.now_s = 1_000.0
         self.steps = 0
-        self._ready = deque[_Call]()
-        self._timers: list[tuple[float, int, _Timer]] = []
+        self.ready = deque[_Call]()
+        self.create_future: Callable[[], asyncio.Future[Any]] = partial(asyncio.Future, loop=self)  # type: ignore[arg-type]
+        self._timers: dict[float, list[_Handle]] = {}
+        self._instants: list[float] = []
         self._numbers = count()
         self._busy_until_s: dict[object, float] = {}
         self._alarm: tuple[int, Callable[[], object]] = (-1, bool)
@@ -91,8 +88,14 @@ class SimulatedLoop:
         asyncio._set_running_loop(self)  # type: ignore[arg-type]
         try:
             task: asyncio.Task[T] = self.create_task(main)
-            while self._drain() and not task.done():
-                self._advance()
+            self._drain()
+            while not task.done():
+                at_s = heappop(self._instants)
+                for timer in self._timers.pop(at_s):
+                    if timer:
+                        self.now_s = at_s if at_s > self.now_s else self.now_s
+                        self.ready.append(timer)
+                        self._drain()
             return task.result()
         finally:
             asyncio._set_running_loop(None)
@@ -100,10 +103,12 @@ class SimulatedLoop:
     def after_steps(self, steps: int, callback: Callable[[], object]) -> None:
         self._alarm = self.steps + steps, callback
 
-    def _drain(self) -> bool:
-        ready, limit = self._ready, self.steps + _STEPS_PER_INSTANT_MAX
+    def _drain(self) -> None:
+        ready, limit = self.ready, self.steps + _STEPS_PER_INSTANT_MAX
         while ready:
-            call = callback, args, context = ready.popleft()
+            if not (call := ready.popleft()):
+                continue
+            callback, args, context = call
             process = context.get(PROCESS)
             if process is not None and not process.is_running:
                 process.held.append(call)
@@ -113,42 +118,38 @@ class SimulatedLoop:
             if self.steps == self._alarm[0]:
                 self._alarm[1]()
             assert self.steps < limit, f"{callback} runs without ever waiting"
-        return True
-
-    def _advance(self) -> None:
-        timers = self._timers
-        while not self._ready:
-            at_s, _, timer = heappop(timers)
-            if timer.callback is not None:
-                self.now_s = max(self.now_s, at_s)
-                self._ready.append((timer, (), timer.context))
 
     def time(self) -> float:
         return self.now_s
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:
         if context is not None:  # Only tasks and futures pass one, and they cancel nothing.
-            return self._ready.append((callback, args, context))
-        timer = _Timer(callback, args, copy_context())
-        self._ready.append((timer, (), timer.context))
-        return timer
+            return self.ready.append((callback, args, context))
+        self.ready.append(handle := _Handle((callback, args, copy_context())))
+        return handle
 
     call_soon_threadsafe = call_soon
 
     def call_at(
         self, at_s: float, callback: Callable[..., object], *args: Any, context: Any = None
-    ) -> _Timer:
-        timer = _Timer(callback, args, copy_context() if context is None else context)
-        heappush(self._timers, (at_s, next(self._numbers), timer))
-        return timer
+    ) -> _Handle:
+        return self.schedule(at_s, callback, args, context)
 
     def call_later(
         self, delay_s: float, callback: Callable[..., object], *args: Any, context: Any = None
-    ) -> _Timer:
-        return self.call_at(self.now_s + delay_s, callback, *args, context=context)
+    ) -> _Handle:
+        return self.schedule(self.now_s + delay_s, callback, args, context)
 
-    def create_future(self) -> asyncio.Future[Any]:
-        return asyncio.Future(loop=self)  # type: ignore[arg-type]
+    def schedule(
+        self, at_s: float, callback: Callable[..., object], args: Any, context: Any
+    ) -> _Handle:
+        timer = _Handle((callback, args, copy_context() if context is None else context))
+        if at_s in self._timers:
+            self._timers[at_s].append(timer)
+        else:
+            self._timers[at_s] = [timer]
+            heappush(self._instants, at_s)
+        return timer
 
     def create_task(self, coroutine: Coroutine[Any, Any, Any], **options: Any) -> _Task:
         return _Task(next(self._numbers), coroutine, loop=self, **options)
@@ -176,11 +177,7 @@ class SimulatedLoop:
     async def getaddrinfo(self, host: str, port: int, **_options: object) -> list[tuple[Any, ...]]:
         return [(0, 0, 0, "", (host, port))]
 
-    def get_debug(self) -> bool:
-        return False
-
-    def is_closed(self) -> bool:
-        return False
+    get_debug = is_closed = bool
 
     def call_exception_handler(self, _context: dict[str, Any]) -> None:
         """The tasks of killed processes end unfinished."""

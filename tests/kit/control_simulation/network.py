@@ -47,12 +47,8 @@ class Network:
         if route in self.cut:
             self.cut[route].append((to, callback, *args))
         else:
-            self.loop.call_at(
-                self.loop.now_s + self._delay_s,
-                callback,
-                *args,
-                context=to.context if to else self._wire,
-            )
+            context = to.context if to else self._wire
+            self.loop.schedule(self.loop.now_s + self._delay_s, callback, args, context)
 
     def heal(self) -> None:
         cut, self.cut = self.cut, {}
@@ -60,11 +56,11 @@ class Network:
             for message in messages:
                 self.send(route, *message)
 
-    async def cross(self, route: Route, to: SimulatedProcess | None = None) -> None:
+    def cross(self, route: Route, to: SimulatedProcess | None = None) -> asyncio.Future[bytes]:
         """Wait until a message has arrived."""
         arrived = self.loop.create_future()
         self.send(route, to, _finish, arrived, b"")
-        await arrived
+        return arrived
 
     @asynccontextmanager
     async def dial(self, address: str, local: LocalNode) -> AsyncIterator[Dialed]:

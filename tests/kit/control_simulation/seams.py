@@ -51,6 +51,10 @@ class Seams:
         self._seed = random.Random.seed
         tune(_SMALL)
 
+    def replace(self, shipped: object, model: object) -> None:
+        for module, attribute in self._names[id(shipped)]:
+            setattr(module, attribute, model)
+
     def install(self, etcd: EtcdModel, chance: random.Random) -> None:
         loop, net = etcd.loop, etcd.network
         installed = program.EtcdProgram(Path("etcd"), etcd_api.VERSION)
@@ -81,8 +85,7 @@ class Seams:
             *models
         ]  # Later, some keys are the previous seed's models.
         for shipped, model in zip(self._shipped, models.values(), strict=True):
-            for module, attribute in self._names[id(shipped)]:
-                setattr(module, attribute, model)
+            self.replace(shipped, model)
         seed = self._seed
         random.seed(chance.random())
         for owner, name, method in (

@@ -1,0 +1,48 @@
+"""Caches for the calls that polling loops repeat. They change no trace, which a test checks with `--no-caches`."""
+
+from __future__ import annotations
+
+import pkgutil
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.writer import ControlWriter
+from tests.kit.control_simulation.host import Host
+from tests.kit.control_simulation.seams import Seams
+
+__all__ = ["install_caches"]
+
+_PURE: Final = (
+    "objstore.cluster.etcd.server_pool.parse_endpoint",
+    "objstore.cluster.etcd.messages.decode_reply",
+    "objstore.cluster.etcd.versions.check_server_version",
+    "objstore.cluster.nodes.decode_node",
+    "objstore.membership.control.removal.node_address",
+)
+
+
+def install_caches(seams: Seams) -> None:
+    for function in map(pkgutil.resolve_name, _PURE):
+        seams.replace(function, cache(function))
+    for name in ("__truediv__", "with_name", "with_suffix"):
+        _cache(Path, name)
+    queries = [_cache(ControlReader, name) for name in ("get", "list", "revision")]
+
+    def invalidating(method: Callable[..., object]) -> Callable[..., object]:
+        def call(*args: object, **options: object) -> object:
+            for query in queries:
+                query.cache_clear()
+            return method(*args, **options)
+
+        return call
+
+    for owner, name in ((ControlWriter, "transact"), (ControlReader, "close"), (Host, "fail")):
+        setattr(owner, name, invalidating(getattr(owner, name)))
+
+
+def _cache(owner: type, name: str) -> Any:
+    setattr(owner, name, cached := cache(getattr(owner, name)))
+    return cached
