@@ -57,8 +57,11 @@ def require_catalog_quorum(
         return
     stuck: list[set[NodeId]] = []
     for row in catalog_ring.rows():
-        silent = {catalog_ring.members[index].node for index in row} & offline.keys()
-        if 2 * len(silent) >= len(row) and not silent.isdisjoint(removed):
+        voters = [catalog_ring.members[index].node for index in row]  # A node may have several.
+        silent = offline.keys() & voters
+        if 2 * sum(node in silent for node in voters) >= len(row) and not silent.isdisjoint(
+            removed
+        ):
             stuck.append(silent)
     if stuck:
         needed = sorted({offline[node] for nodes in stuck for node in nodes})

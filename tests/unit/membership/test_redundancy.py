@@ -16,10 +16,11 @@ from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.membership.health.fault_tolerance import ToleranceHandler
 from objstore.membership.health.redundancy import SAFETY, Redundancy, RedundancyHandler, line_of
 from objstore.membership.health.voter_survey import ClusterSurvey
-from objstore.membership.nodes.change_risks import change_warnings
+from objstore.membership.nodes.change_risks import change_warnings, require_catalog_quorum
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
-from objstore.model.errors import Unavailable
+from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.objects import Extent, Misplaced, Scheme
+from objstore.placement import Member, Ring
 from objstore.replication import data_rings, layouts
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
 from objstore.replication.locations import located
@@ -311,6 +312,14 @@ def test_a_dead_drive_and_a_short_repair_queue_leave_a_node_to_spare(play):
         assert await nodes_survived(dead, times=1000) == 0
 
     play(scenario, 4)
+
+
+def test_a_removal_counts_every_catalog_replica_of_the_offline_nodes():
+    members = tuple(Member(f"d{number}", node, "zone") for number, node in enumerate("aabbc"))
+    ring = Ring(1, 1, 5, members, b"".join(number.to_bytes(2, "little") for number in range(5)))
+    require_catalog_quorum(ring, ["a"], {"a": "a:1"})
+    with pytest.raises(InvalidArgument, match="no quorum without a:1 and c:1"):
+        require_catalog_quorum(ring, ["a"], {"a": "a:1", "c": "c:1"})
 
 
 def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
