@@ -44,6 +44,7 @@ JOIN_S: Final = 30.0
 REST_S: Final = 60.0
 """How long a drive that is in service is avoided after the mirror could not be written to it."""
 _CHECK_S: Final = 2.0
+_RETRY_S: Final = 0.5
 _EXHAUSTED_BYTES: Final = 4 * MIB
 
 _log = structlog.get_logger("objstore.cluster")
@@ -112,6 +113,8 @@ class ControlDirectory:
         """The other directories that are known to hold no member data."""
         self._changing = asyncio.Lock()
         self._wake = asyncio.Event()
+        self._is_stuck = False
+        """Whether the mirror could not even move to a temporary folder."""
         self.moved_at_s = -inf
         """When the member last lost its drive."""
 
@@ -204,6 +207,8 @@ class ControlDirectory:
             await wait_for_event(self._wake, until_tick(_CHECK_S))
             self._wake.clear()
             await self._place()
+            if self._is_stuck:  # A failed mirror wakes this loop at once.
+                await asyncio.sleep(_RETRY_S)
 
     async def _place(self) -> None:
         async with self._changing:
@@ -298,7 +303,9 @@ class ControlDirectory:
             elif directory is not None:
                 await self.control.move_to(await asyncio.to_thread(_mirror_on_drive, directory))
         except (ObjstoreError, apsw.Error, OSError) as error:
-            _log.warning("control_cannot_leave", folder=str(self._mirror_at), cause=str(error))
+            if directory is not None or not self._is_stuck:
+                _log.warning("control_cannot_leave", folder=str(self._mirror_at), cause=str(error))
+            self._is_stuck = directory is None
             if directory is not None:
                 self._resting[directory] = monotonic() + REST_S
                 self.wake()
@@ -312,7 +319,7 @@ class ControlDirectory:
         if directory is not None:
             _log.info("control_returned", folder=str(directory / FOLDER))
         self._forget_temporary()
-        self._mirror_at, self._temporary = directory, temporary
+        self._mirror_at, self._temporary, self._is_stuck = directory, temporary, False
 
     def _forget_temporary(self) -> None:
         temporary, self._temporary = self._temporary, None

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 
 import apsw
 import pytest
+from structlog.testing import capture_logs
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
@@ -124,6 +125,27 @@ def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
 
     asyncio.run(scenario())
     assert [bool(mirror_in(each).cluster) for each in drives[1:]] == [True] * 5 + [False]
+
+
+def test_an_unreadable_mirror_waits_for_etcd_with_one_warning(tmp_path, monkeypatch):
+    etcd, attempts = MemoryEtcd(), []
+
+    async def scenario():
+        async with node_on([drive(tmp_path, "a")], etcd, None) as home:
+
+            async def unreadable():
+                attempts.append(home.wake())
+
+            monkeypatch.setattr(home.control.files, "_readable", unreadable)
+            etcd.go()
+            home.lose("a")
+            await until(lambda: len(attempts) > 2)
+            etcd.come()
+            await until(lambda: any(line["event"] == "control_left" for line in log))
+
+    with capture_logs() as log:
+        asyncio.run(scenario())
+    assert [line["event"] for line in log].count("control_cannot_leave") == 1
 
 
 def test_nothing_is_written_to_a_mount_point_before_the_monitor_notices_it(tmp_path):
