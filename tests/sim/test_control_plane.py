@@ -35,7 +35,7 @@ def test_the_properties_hold_and_a_seed_replays_exactly():
         "node_given_up",
     ):
         assert reached in run.stdout
-    replay = simulate("--seed", SEEDS - 2, "--count", 2, "--trace").stdout
+    replay = simulate("--seed", SEEDS - 2, "--count", 2, "--trace", "--no-caches").stdout
     assert replay.count(": passed") == 2
     assert run.stdout.endswith(replay)
 
