@@ -127,6 +127,7 @@ def conclude(report: HealthReport) -> HealthReport:
     problems = list(_problems(report))
     severities = {one.severity for one in problems}
     blocked = {node for one in problems if one.is_blocking for node in one.nodes or ("",)}
+    blocked.update(_offline(report))
     health: Health
     if severities & {"loss", "outage"} or len(blocked) >= max(1, len(report.nodes)):
         health = "failing"
@@ -140,9 +141,12 @@ def conclude(report: HealthReport) -> HealthReport:
     return msgspec.structs.replace(report, health=health, problems=problems)
 
 
+def _offline(report: HealthReport) -> list[str]:
+    return [view.address for view in report.nodes if view.state not in {"self", "alive"}]
+
+
 def _problems(report: HealthReport) -> Iterator[Problem]:
-    offline = [view.address for view in report.nodes if view.state not in {"self", "alive"}]
-    if offline:
+    if offline := _offline(report):
         yield Problem(name="nodes", text=f"no response from {', '.join(offline)}")
     for one in report.problems:
         is_silent = one.severity == "unknown" and one.nodes and one.nodes[0] in offline

@@ -68,8 +68,9 @@ def test_unfinished_healing_is_shown_but_is_no_problem():
 @pytest.mark.parametrize(("unready", "health"), [(("a",), "degraded"), (("a", "b"), "failing")])
 def test_a_cluster_fails_only_if_no_node_is_ready(unready, health):
     problem = Problem(name="lease", text="none", nodes=unready, is_blocking=True)
-    report = conclude(HealthReport(nodes=NODES, problems=[problem]))
-    assert (report.health, report.is_ready()) == (health, False)
+    for nodes in (NODES, [*NODES, NodeView(address="c", state="down")]):
+        report = conclude(HealthReport(nodes=nodes, problems=[problem]))
+        assert (report.health, report.is_ready()) == (health, False)
 
 
 def test_a_node_that_is_down_is_one_problem_and_a_cut_link_between_others_is_not_hidden():
