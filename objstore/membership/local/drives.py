@@ -52,7 +52,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
-from objstore.storage.layout import CLUSTER_SECRET_NAME
+from objstore.storage.layout import CLUSTER_SECRET_NAME, IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.system import System
 
@@ -64,6 +64,7 @@ __all__ = [
     "owner_of",
     "record_address",
     "record_gateway",
+    "require_readable",
     "secret_file",
     "stop_for_late_drives",
 ]
@@ -109,6 +110,22 @@ def owner_of(directories: Sequence[Path], address: str = "") -> DriveOwner:
         *(f"{at}: a drive of node {one.node} of store {one.store}" for at, one in labels.items()),
         next_step="put each disk back into its node; `objstore-node cluster status` on another node lists the nodes",
     )
+
+
+def require_readable(directories: Sequence[Path]) -> None:
+    """Raise `StartupError` if no directory can be read, because such a node must not count as blank in a bootstrap. Blocks."""
+    causes = []
+    for directory in directories:
+        try:
+            with suppress(FileNotFoundError):
+                (directory / IDENTITY_NAME).read_bytes()
+        except OSError as error:
+            causes.append(f"{directory} cannot be read: {error.strerror}")
+    if len(causes) == len(directories):
+        raise StartupError(
+            *causes,
+            next_step="check the drives, mounts and permissions. They may belong to a cluster, so no new one is created",
+        )
 
 
 async def stop_for_late_drives(directories: Sequence[Path], own: NodeId) -> None:

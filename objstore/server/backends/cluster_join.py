@@ -35,6 +35,7 @@ from objstore.membership.local.drives import (
     had_catalog_replica,
     name_without_disks,
     owner_of,
+    require_readable,
     stop_for_late_drives,
 )
 from objstore.membership.nodes.gateways import deregister_gateway, keep_gateway_registered
@@ -81,6 +82,8 @@ async def join_cluster_node(
         await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
         if paths and not marked.node:
+            if not (location.member or roster.knows_cluster):
+                await asyncio.to_thread(require_readable, paths)
             await process.start(partial(stop_for_late_drives, paths, node_id))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
         program = await needed_program(cluster, roster, location.member) if paths else None
