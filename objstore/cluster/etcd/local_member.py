@@ -190,6 +190,11 @@ class LocalMember:
             is_joining=self._is_joining,
         )
 
+    @property
+    def is_damaged(self) -> bool:
+        """Whether etcd keeps exiting, and nothing but its data explains that."""
+        return self._failures.suspects_data and not self.serving.is_set()
+
     def wake(self) -> None:
         """Decide again soon whether to join, because the nodes have changed."""
         if not (self.pid or self.problem):

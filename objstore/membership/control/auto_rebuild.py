@@ -110,8 +110,11 @@ class AutoRebuild:
 
     def notice(self) -> str:
         """Return what a lost etcd waits for. The text is served without authentication, so only the log names the nodes."""
-        is_waiting = self._needed and not self._control.is_following
-        return _WAITS.format(counted(len(self._needed), "node")) if is_waiting else ""
+        if self._control.is_following:
+            return ""
+        if self._recovery.is_claimed:
+            return "etcd is being rebuilt from the nodes' mirrors: wait for that to end"
+        return _WAITS.format(counted(len(self._needed), "node")) if self._needed else ""
 
     async def is_possible(self) -> bool:
         """Return whether the nodes would rebuild etcd if its members lost their drives now."""

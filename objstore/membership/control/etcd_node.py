@@ -75,6 +75,10 @@ ETCD_VERSIONS: Final = Method[None, dict[str, str]]("etcd.versions", 5.0)
 _REACH: Final = Method[str, bool]("etcd.reach", 4.0)
 """Returns whether the called node can connect to the etcd peer port of the node at an address."""
 _ADMISSION_S: Final = 30.0
+_DAMAGED: Final = (
+    "etcd keeps exiting, so its data seems damaged: see `etcd_ended` in the log. The member is replaced when the others have a "
+    "majority. If most members are damaged, run `objstore-node cluster recover`"
+)
 
 
 async def needed_program(
@@ -178,7 +182,10 @@ class EtcdNode:
             files,
             self.members_count,
             lambda: EtcdControlStore(own, jitter=Random()),  # noqa: S311 - spreads retries
-            lambda: self._member is not None and self._member.has_wrong_version,
+            lambda: (
+                self._member is not None
+                and (self._member.has_wrong_version or self._member.is_damaged)
+            ),
         )
 
     async def members_count(self) -> int:
@@ -283,7 +290,9 @@ class EtcdNode:
 
     def notice(self) -> str:
         """Return why this node runs no member, or an empty string."""
-        problem = "" if self._member is None else self._member.problem
+        if self._member is None:
+            return ""
+        problem = self._member.problem or (_DAMAGED if self._member.is_damaged else "")
         return problem and f"this node runs without an etcd member: {problem}"
 
     def explains_outage(self) -> bool:

@@ -140,8 +140,8 @@ class Seat(NamedTuple):
     """Returns the number of etcd members, including offline ones."""
     connect: Callable[[], AbstractAsyncContextManager[EtcdControlStore]]
     """Returns a client for the etcd to fill. For a managed etcd it reaches only the member of this node."""
-    has_wrong_version: Callable[[], bool] = bool
-    """Returns whether the installed etcd may not open the member's data."""
+    cannot_start: Callable[[], bool] = bool
+    """Returns whether the member's data is damaged, or the installed etcd may not open it."""
 
 
 class _Plan(NamedTuple):
@@ -170,7 +170,7 @@ class Recovery:
         self._address = seat.address
         self._local_etcd = seat.etcd
         self._members_count = seat.members_count
-        self._has_wrong_version = seat.has_wrong_version
+        self._cannot_start = seat.cannot_start
         self._connect = seat.connect
         self.founders: dict[int, str] = {}
         """By number: the node that has begun each rebuild in which this process took part."""
@@ -234,7 +234,7 @@ class Recovery:
             address=self._address,
             cluster=control.cluster,
             revision=await control.revision(),
-            has_etcd=has_etcd and not self._has_wrong_version(),
+            has_etcd=has_etcd and not self._cannot_start(),
             generation=control.position.generation,
             fence=control.fence,
         )

@@ -93,7 +93,7 @@ class SimulatedLoop:
                 at_s = heappop(self._instants)
                 for timer in self._timers.pop(at_s):
                     if timer:
-                        self.now_s = at_s if at_s > self.now_s else self.now_s
+                        self.now_s = max(self.now_s, at_s)
                         self.ready.append(timer)
                         self._drain()
             return task.result()
