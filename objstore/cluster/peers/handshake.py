@@ -173,7 +173,8 @@ def objection(own: Handshake, other: Handshake) -> str:
         )
     if own.cluster and other.cluster and own.cluster != other.cluster:
         return (
-            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}: correct "
+            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}. If nodes were "
+            "started on empty or wrong volumes, stop all of those first, and mount their original drives. Otherwise correct "
             "--join and --peer-address, or move aside the directories of the node that should change clusters"
         )
     return ""

@@ -53,7 +53,13 @@ from objstore.membership.recovery.catalog_copies import (
 from objstore.membership.recovery.catalog_plan import Restart
 from objstore.membership.recovery.expulsion import EXPELLED
 from objstore.membership.recovery.methods import FORCE, IMPORT, OPEN_BUCKETS
-from objstore.membership.recovery.plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.membership.recovery.plan import (
+    CatalogFile,
+    NodeSurvey,
+    RecoveryPlan,
+    emptied_nodes,
+    plan_recovery,
+)
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
@@ -201,8 +207,11 @@ class ClusterRecovery:
         lost = [each for each in silent if any(is_named(each, name) for name in command.without)]
         etcd = await PLAN_REBUILD.call(self._local, lost)
         source = next(c for c, s in surveys.items() if s.address == etcd.source) if etcd else None
-        plan, pending, clients = await self._plan(command.without, source, is_first=True)
-        report = _report(etcd, plan, pending)
+        plan, content, clients = await self._plan(command.without, source, is_first=True)
+        if etcd is not None:
+            not_heard = emptied_nodes(content, surveys.values()).union(etcd.not_heard)
+            etcd = msgspec.structs.replace(etcd, not_heard=tuple(sorted(not_heard)))
+        report = _report(etcd, plan, content)
         if etcd is None and (plan.obstacle or not report.changes_catalog):
             raise InvalidArgument(
                 plan.obstacle
@@ -224,8 +233,8 @@ class ClusterRecovery:
 
     async def _plan(
         self, without: Sequence[str], mirror: Client | None = None, *, is_first: bool = False
-    ) -> tuple[RecoveryPlan, bytes | None, dict[str, Client]]:
-        """Return the plan, the pending record, and the nodes by address. Without a `mirror`, it waits for new drives.
+    ) -> tuple[RecoveryPlan, Mapping[str, bytes], dict[str, Client]]:
+        """Return the plan, the control records, and the nodes by address. Without a `mirror`, it waits for new drives.
 
         The survey must be newer than the records, or the drives of a node that has just started look outdated. A drive that
         registers between the two can cause an obstacle, so that needs a second look.
@@ -246,7 +255,7 @@ class ClusterRecovery:
                 or (is_mirror and not is_first)
             )
             if mirror is not None or not is_unsure or monotonic() >= deadline:
-                return plan, content.get(PENDING_KEY), {s.address: c for c, s in surveys.items()}
+                return plan, content, {s.address: c for c, s in surveys.items()}
             obstacle, is_first = plan.obstacle, False
             await asyncio.sleep(_SETTLE_POLL_S)
 
@@ -268,8 +277,8 @@ class ClusterRecovery:
     ) -> RecoveryReport:
         restarts = None
         while restarts is None:
-            plan, pending, clients = await _retry(partial(self._plan, without))
-            report = msgspec.structs.replace(_report(etcd, plan, pending), shard_loss=loss)
+            plan, content, clients = await _retry(partial(self._plan, without))
+            report = msgspec.structs.replace(_report(etcd, plan, content), shard_loss=loss)
             if plan.obstacle or not report.changes_catalog:
                 return report
             _log.warning(
@@ -374,7 +383,9 @@ async def emptied_partitions(control: ControlStore) -> list[Problem]:
     return []
 
 
-def _report(etcd: Recovered | None, plan: RecoveryPlan, pending: bytes | None) -> RecoveryReport:
+def _report(
+    etcd: Recovered | None, plan: RecoveryPlan, control: Mapping[str, bytes]
+) -> RecoveryReport:
     """Describe the plan. The losses of a `pending` recovery are included, because its command may never have reported them."""
     empty = len(plan.catalog.empty)
     total = len(plan.catalog.restarts)
@@ -382,7 +393,7 @@ def _report(etcd: Recovered | None, plan: RecoveryPlan, pending: bytes | None) -
     copies = {
         str(each.replica) for each in plan.catalog.restarts.values() if each.replica in plan.copies
     }
-    if pending is not None:
+    if (pending := control.get(PENDING_KEY)) is not None:
         earlier = msgspec.json.decode(pending, type=RecoveryReport)
         empty = max(empty, earlier.empty_partitions)
         total = max(total, earlier.empty_partitions + earlier.forced_partitions)

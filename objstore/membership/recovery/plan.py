@@ -23,7 +23,7 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import Ring
 
-__all__ = ["CatalogFile", "NodeSurvey", "RecoveryPlan", "plan_recovery"]
+__all__ = ["CatalogFile", "NodeSurvey", "RecoveryPlan", "emptied_nodes", "plan_recovery"]
 
 
 class CatalogFile(msgspec.Struct, frozen=True):
@@ -133,6 +133,14 @@ def plan_recovery(
     }
     expelled.discard(NodeId(""))
     return RecoveryPlan(catalog, removed, sorted(expelled), "", files, copies, lost, is_settling)
+
+
+def emptied_nodes(control: Mapping[str, bytes], surveys: Collection[NodeSurvey]) -> set[str]:
+    """Return the addresses at which a node responds without the recorded node's drives. Its mirror is only a peer's copy."""
+    present = {survey.node_id for survey in surveys}
+    records = map(decode_node, _items(control, NODES))
+    absent = {r.address for r in records if r.is_data_node and r.node_id not in present}
+    return absent & {survey.address for survey in surveys}
 
 
 def _sort_files(

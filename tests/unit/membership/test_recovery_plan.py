@@ -12,7 +12,13 @@ from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord, record
 from objstore.cluster.rings import METADATA_RINGS, ring_key
 from objstore.consensus import Membership
 from objstore.membership.recovery.catalog_plan import EPOCH_STEP, Restart, plan_catalog
-from objstore.membership.recovery.plan import CatalogFile, NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.membership.recovery.plan import (
+    CatalogFile,
+    NodeSurvey,
+    RecoveryPlan,
+    emptied_nodes,
+    plan_recovery,
+)
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
@@ -111,6 +117,12 @@ def test_a_replica_that_may_come_back_is_not_overruled(surveys, obstacle):
     plan = plan_recovery(control(), surveys, [], ["c"])
     assert obstacle in plan.obstacle
     assert plan == RecoveryPlan(obstacle=plan.obstacle)
+
+
+def test_a_node_on_empty_volumes_does_not_stand_for_the_recorded_one():
+    assert emptied_nodes(control(), [A, BLANK_B]) == {"b:1"}
+    assert not emptied_nodes(control(removed="b"), [A, BLANK_B])
+    assert not emptied_nodes(control(), [A, BLANK_B, NodeSurvey("moved:1", "node-b", {})])
 
 
 def test_a_learner_with_the_latest_log_continues_a_partition():
