@@ -20,10 +20,12 @@ import msgspec
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.model.errors import HistoryForgotten, Unavailable
 
-__all__ = ["ControlView", "Write"]
+__all__ = ["RENUMBERED", "ControlView", "Write"]
 
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 5.0
+RENUMBERED: Final = -1
+"""The revision of a `Write` that stands for a rebuild or repair of etcd. Only a reload shows that a view has it."""
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True):
@@ -55,6 +57,8 @@ class ControlView:
         """Keys that this process has written or deleted since this cache last began to reload from the control store."""
         self._revision = 0
         self._advanced = asyncio.Event()
+        self._reloads_wanted = self._reloads_done = 0
+        self._interrupt: asyncio.Timeout | None = None
         self.loaded = asyncio.Event()
         """Set once the view has loaded its items from the control store for the first time."""
         self.is_following = False
@@ -77,7 +81,11 @@ class ControlView:
 
     async def wait_for(self, write: Write) -> None:
         """Wait until the cache reflects `write`, whose key must have this view's prefix. The caller must apply a timeout."""
-        while not self._has(write):
+        if write.revision == RENUMBERED:
+            self._reloads_wanted += 1
+            if self._interrupt is not None and not self._interrupt.expired():
+                self._interrupt.reschedule(0)
+        while self._reloads_done < self._reloads_wanted or not self._has(write):
             await self._advanced.wait()
 
     def _has(self, write: Write) -> bool:
@@ -87,6 +95,17 @@ class ControlView:
 
     async def follow(self) -> None:
         """Keep the cache current until cancelled. Errors other than `Unavailable` propagate."""
+        while True:
+            try:
+                async with asyncio.timeout(None) as self._interrupt:
+                    await self._follow()
+            except TimeoutError:
+                if self._interrupt is None or not self._interrupt.expired():
+                    raise
+            finally:
+                self._interrupt = None
+
+    async def _follow(self) -> None:
         delay_s = RETRY_MIN_S
         while True:
             try:
@@ -107,7 +126,7 @@ class ControlView:
         revisions. This is safe because a node's local mirror of etcd never copies a rolled-back etcd.
         """
         self._learned.clear()
-        revision = await self._store.revision()
+        wanted, revision = self._reloads_wanted, await self._store.revision()
         found = {item.key: item for item in await self._store.list(self._prefix)}
         for key, item in self._items.items():
             if key not in self._learned and found.get(key) != item:
@@ -116,6 +135,7 @@ class ControlView:
             self._apply(Change(key, None, revision))
         for item in found.values():
             self._apply(Change(item.key, item.value, item.revision))
+        self._reloads_done = wanted
         self._advance(revision)
         self.loaded.set()
 

@@ -34,7 +34,7 @@ from objstore.cluster.control.problems import (
     public_error,
 )
 from objstore.cluster.control.propagating_store import Propagate
-from objstore.cluster.control.view import Write
+from objstore.cluster.control.view import RENUMBERED, Write
 from objstore.cluster.nodes import REMOVED, NodeRecord
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
@@ -103,7 +103,7 @@ class ServingLeases:
         self._seen: dict[str, tuple[int, float]] = {}
         """By key: the revision of a lease in etcd, and when this node first saw it."""
         self._applying = asyncio.Lock()
-        self._applied = 0
+        self._applied = mirror.position.generation, 0
 
     def register(self, router: Router) -> None:
         router.register_immediate(_GRANT, self._grant)
@@ -195,13 +195,15 @@ class ServingLeases:
 
     async def _apply_locally(self) -> None:
         async with self._applying:
-            revision = await self._mirror.revision()
-            if self._apply_iam is None or revision == self._applied:
+            generation, revision = self._mirror.position.generation, await self._mirror.revision()
+            if self._apply_iam is None or (generation, revision) == self._applied:
                 return
-            after = self._applied if self._applied < revision else 0  # A recovery renumbers.
-            if changed := self._mirror.last_change(IAM, after_revision=after):
+            known, after = self._applied
+            if generation != known or revision < after:
+                await self._apply_iam(Write(IAM, RENUMBERED))
+            elif changed := self._mirror.last_change(IAM, after_revision=after):
                 await self._apply_iam(Write(IAM, changed))
-            self._applied = revision
+            self._applied = generation, revision
 
     # --- the lease of this node
 

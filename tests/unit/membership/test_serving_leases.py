@@ -10,8 +10,10 @@ from contextlib import suppress
 import msgspec
 import pytest
 
+from objstore.cluster.control.keys import CLUSTER_KEY, RECOVERIES_KEY
 from objstore.cluster.control.lease import serving_check
-from objstore.cluster.control.view import Write
+from objstore.cluster.control.store import Item
+from objstore.cluster.control.view import ControlView, Write
 from objstore.membership.control.serving_leases import LEASES
 from objstore.membership.control.sync import BEHIND_S
 from objstore.model.errors import Unavailable
@@ -243,6 +245,29 @@ def test_a_node_with_a_fast_clock_keeps_its_lease_without_a_gap(tmp_path, level,
         for _ in range(250):
             assert serves(holder)
             await asyncio.sleep(0.02)
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("shift", [-10, 0, 10])
+def test_a_node_that_missed_a_rebuild_never_serves_with_a_deleted_key(tmp_path, shift):
+    async def scenario(cluster, first, second, away):
+        view = ControlView(away.mirror, "iam/", jitter=random.Random(1), on_change=lambda _: None)
+        away.leases._apply_iam = view.wait_for
+        async with background(view.follow):
+            cluster.etcd.revision = 50
+            revision = await first.store.put("iam/ann", b"key")
+            away.route.is_cut, away.cut_from = True, {first, second}
+            await asyncio.sleep(2 * LEASE_S)
+            items = [Item(RECOVERIES_KEY, b"1", 2), Item(CLUSTER_KEY, b"cluster", 3)]
+            cluster.etcd.restore(revision + shift, items)
+            await asyncio.sleep(LEASE_S)
+            away.cut_from = set()
+            await asyncio.sleep(LEASE_S)
+            assert (view.get("iam/ann").value, serves(away)) == (b"key", False)
+            away.route.is_cut = False
+            await away.leases.lease.wait(lambda: None)
+            assert view.get("iam/ann") is None
 
     play(tmp_path, scenario)
 
