@@ -97,6 +97,8 @@ EVIDENCE = {
     "settled": ["m"],
     "unsettled": ["o"],
     "voters": ["a:1"],
+    "has_space": True,
+    "is_open": True,
 }
 ADDED = {
     "node.minio_metrics": (Method, [b""], [pack([["s3_requests_total", "PutObject", 2]])]),

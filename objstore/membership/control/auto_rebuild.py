@@ -186,6 +186,8 @@ class AutoRebuild:
             settled=tuple(settled),
             unsettled=tuple(node for node in heartbeats if node not in settled),
             voters=voters,
+            has_space=self._node.home.has_space(),
+            is_open=self._node.home.is_open,
         )
 
     async def _collect(self) -> dict[str, Evidence]:

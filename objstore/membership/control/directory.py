@@ -141,6 +141,10 @@ class ControlDirectory:
         """Whether the member's drive is in service. A new member that stopped at once could cost etcd its quorum."""
         return self._member_at in (self._drives or {}).values()
 
+    def has_space(self) -> bool:
+        """Return whether a new member could start on the member's drive."""
+        return self._member_at is not None and _free(self._member_at) >= FREE_BYTES_MIN
+
     async def open(self, directories: Iterable[DataDirectory]) -> None:
         """Begin to use the drives that are in service."""
         self._drives = {one.drive_id: one.directory for one in directories if one.drive}

@@ -43,6 +43,10 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The IDs of the other nodes that have responded since this one started. They may have changes that it lacks."""
     voters: tuple[str, ...] = ()
     """The addresses of the etcd voters, as last seen while a node was offline or this one had no drive."""
+    has_space: bool | None = None
+    """Whether a new member fits on its drive. None for an older release."""
+    is_open: bool = False
+    """Whether that drive is in service. A node that is still starting may find that it is an outdated copy."""
 
 
 class EtcdView(NamedTuple):
@@ -84,8 +88,20 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
         nodes, able, informed, etcd
     )
     is_lost = _is_lost(reports, etcd, fence)
-    founder = min(able.keys() & witnesses.keys(), default="") if is_lost and not needed else ""
+    founder = _founder(able.keys() & witnesses.keys(), reports) if is_lost and not needed else ""
     return Decision(is_lost, sorted(needed), founder)
+
+
+def _founder(candidates: Collection[str], reports: Mapping[str, Evidence]) -> str:
+    """Prefer a node whose member will last, because it is the only one at first. Older releases expect the first address."""
+    if any(each.has_space is None for each in reports.values()):
+        return min(candidates, default="")
+
+    def fitness(address: str) -> tuple[bool, bool, int]:
+        each = reports[address]
+        return bool(each.has_space), each.is_open, Position.of(each.position).recoveries
+
+    return max(sorted(candidates), key=fitness, default="")
 
 
 def _recorded_nodes(reports: Collection[Evidence]) -> list[NodeRecord]:

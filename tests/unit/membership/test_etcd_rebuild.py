@@ -72,6 +72,20 @@ def test_etcd_is_rebuilt_only_if_it_is_lost_and_no_change_can_be_missing(
     assert bool(decide(evidence(nodes, settled), view(members)).founder) == is_due
 
 
+@pytest.mark.parametrize(
+    "flaw", [{"has_space": False}, {"is_open": False}, {"position": (0, 0, 9)}]
+)
+def test_a_full_or_possibly_outdated_node_is_not_the_founder(flaw):
+    reports = {
+        name: replace(each, has_space=True, is_open=True, position=(1, 0, 7), fence=1)
+        for name, each in evidence("---").items()
+    }
+    reports["a"] = replace(reports["a"], **flaw)
+    assert decide(reports, view(None)).founder == "b"
+    reports["c"] = replace(reports["c"], has_space=None)
+    assert decide(reports, view(None)).founder == "a", "an older release asks this node"
+
+
 def test_a_stale_node_waits_for_the_nodes_on_empty_volumes():
     assert decide(evidence("eeD"), view(None)) == (True, ["a", "b"], "")
     assert decide(evidence("e-D"), view(None)) == (True, ["a"], "")
