@@ -1,6 +1,8 @@
-"""A cluster in which most etcd members have damaged data, or whose drives cannot be read."""
+"""A cluster in which most etcd members have damaged or no data, or whose drives cannot be read."""
 
 from __future__ import annotations
+
+import shutil
 
 import pytest
 
@@ -41,6 +43,27 @@ def test_the_status_names_two_damaged_members_and_recover_replaces_them(cluster)
     for node in cluster.nodes:
         cluster.wait_ready(node)
     cluster.client(1, attempts=10).put_object(Bucket="box", Key="after", Body=b"1")
+
+
+def test_recover_gives_up_the_drives_of_emptied_nodes_only_if_they_are_named(cluster):
+    cluster.start_all()
+    cluster.client(0, attempts=10).create_bucket(Bucket="box")
+    cluster.kill(1, 2)
+    for node in (1, 2):
+        shutil.rmtree(cluster.directories(node)[0])
+        cluster.start(node)
+    lost = [cluster.peer_address(node) for node in (1, 2)]
+    refusal = f"the original drives of {' and '.join(sorted(lost))} are missing"
+    wait_until(
+        lambda: cluster.cluster_command(0, "recover", "--dry-run"),
+        "the empty nodes to respond",
+        accept=lambda done: refusal in done.stderr,
+    )
+    assert cluster.cluster_command(0, "recover").returncode == 2
+    assert "control_store_begins_anew" not in cluster.log(0)
+    done = cluster.cluster_command(0, "recover", *(f"--without={each}" for each in lost))
+    assert f"that only {', '.join(sorted(lost))} received" in done.stdout, done
+    assert "The catalog was recovered" in done.stdout, done
 
 
 def test_a_node_with_unreadable_drives_does_not_wait_to_create_a_cluster(cluster):

@@ -59,6 +59,7 @@ from objstore.membership.recovery.plan import (
     RecoveryPlan,
     emptied_nodes,
     plan_recovery,
+    require_named,
 )
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
@@ -209,8 +210,12 @@ class ClusterRecovery:
         source = next(c for c, s in surveys.items() if s.address == etcd.source) if etcd else None
         plan, content, clients = await self._plan(command.without, source, is_first=True)
         if etcd is not None:
-            not_heard = emptied_nodes(content, surveys.values()).union(etcd.not_heard)
-            etcd = msgspec.structs.replace(etcd, not_heard=tuple(sorted(not_heard)))
+            emptied = emptied_nodes(content, surveys.values())
+            if plan.obstacle:
+                require_named(emptied, command.without)
+            etcd = msgspec.structs.replace(
+                etcd, not_heard=tuple(sorted({*emptied, *etcd.not_heard}))
+            )
         report = _report(etcd, plan, content)
         if etcd is None and (plan.obstacle or not report.changes_catalog):
             raise InvalidArgument(

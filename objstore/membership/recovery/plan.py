@@ -23,7 +23,14 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import Ring
 
-__all__ = ["CatalogFile", "NodeSurvey", "RecoveryPlan", "emptied_nodes", "plan_recovery"]
+__all__ = [
+    "CatalogFile",
+    "NodeSurvey",
+    "RecoveryPlan",
+    "emptied_nodes",
+    "plan_recovery",
+    "require_named",
+]
 
 
 class CatalogFile(msgspec.Struct, frozen=True):
@@ -141,6 +148,15 @@ def emptied_nodes(control: Mapping[str, bytes], surveys: Collection[NodeSurvey])
     records = map(decode_node, _items(control, NODES))
     absent = {r.address for r in records if r.is_data_node and r.node_id not in present}
     return absent & {survey.address for survey in surveys}
+
+
+def require_named(emptied: Collection[str], without: Collection[str]) -> None:
+    """Raise `InvalidArgument` for unnamed `emptied_nodes`. As soon as etcd works, they replace the recorded nodes for good."""
+    if unnamed := sorted(at for at in emptied if not any(is_named(at, name) for name in without)):
+        raise InvalidArgument(
+            f"the catalog has no majority, and the original drives of {' and '.join(unnamed)} are missing. Start each with "
+            f"those drives, or if they are permanently lost, add {' '.join(f'--without {each}' for each in unnamed)}"
+        )
 
 
 def _sort_files(
