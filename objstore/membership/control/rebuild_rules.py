@@ -6,6 +6,7 @@ come back. A present node that is not out is a *witness*. The nodes rebuild etcd
 1. Most data nodes are witnesses. A client's change is acknowledged when half of them have it, so some witness has it.
 2. Every other data node is *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That covers
    the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
+   A node that is out must be settled only if it has responded since a witness started.
 3. Half of the old etcd's voters respond and have a drive. They record that they left it, so it never has a quorum again.
 """
 
@@ -87,6 +88,7 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
         nodes, able, informed, etcd
     )
+    needed |= _just_left(nodes, present.values(), witnesses.values())
     is_lost = _is_lost(reports, etcd, fence)
     founder = _founder(able.keys() & witnesses.keys(), reports) if is_lost and not needed else ""
     return Decision(is_lost, sorted(needed), founder)
@@ -127,6 +129,15 @@ def _missing_mirrors(
     settled -= {node for each in witnesses for node in each.unsettled}
     is_majority = len(heard) > len(absent)
     return {node.address for node in absent if not (is_majority and node.node_id in settled)}
+
+
+def _just_left(
+    nodes: Sequence[NodeRecord], present: Collection[Evidence], witnesses: Collection[Evidence]
+) -> set[str]:
+    """Apply rule 2 to the nodes that are out. One that has returned can write before it is marked in again."""
+    unsettled = {node for each in witnesses for node in each.unsettled}
+    unsettled -= {each.node_id for each in present}
+    return {node.address for node in nodes if node.out and node.node_id in unsettled}
 
 
 def _unfenced(

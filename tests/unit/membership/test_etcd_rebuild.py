@@ -86,6 +86,13 @@ def test_a_full_or_possibly_outdated_node_is_not_the_founder(flaw):
     assert decide(reports, view(None)).founder == "a", "an older release asks this node"
 
 
+@pytest.mark.parametrize(("nodes", "needed"), [("--D?", ["d"]), ("--D-", [])])
+def test_a_node_that_is_out_is_needed_if_it_has_just_run(nodes, needed):
+    reports = evidence(nodes, out="d")
+    reports["a"] = replace(reports["a"], unsettled=("d",))
+    assert decide(reports, view("abc")).needed == needed
+
+
 def test_a_stale_node_waits_for_the_nodes_on_empty_volumes():
     assert decide(evidence("eeD"), view(None)) == (True, ["a", "b"], "")
     assert decide(evidence("e-D"), view(None)) == (True, ["a"], "")
