@@ -70,13 +70,16 @@ class ConcurrencyLimit:
         self._reports[sender] = now + 2 * TICK_S, samples
         await asyncio.sleep(TICK_S / 4)  # The others report at the same time.
         if now - self._tick_at > TICK_S * 3 / 4:
+            if now - self._tick_at > 4 * TICK_S:  # The store was idle.
+                self._ticks, self._limits, self._open_count = [], {}, 0
             self._tick_at = now
             self._reports = {name: one for name, one in self._reports.items() if one[0] > now}
             self._ticks.append(_sum(one for _, one in self._reports.values()))
             lanes, length_s = _sum(self._ticks, len(self._ticks)), len(self._ticks) * TICK_S
             heaviest = max(lanes.values(), key=lambda lane: lane.load_s + lane.limited_s)
-            # A round lasts longer than a step.
-            is_over = heaviest.throughput * length_s > _UNEQUAL * heaviest.load_s
+            # A round lasts longer than a step. Under a limit, steps are short, so it can average more of them.
+            steps = 4 if heaviest.limited_s else _UNEQUAL
+            is_over = heaviest.throughput * length_s > steps * heaviest.load_s
             if is_over or len(self._ticks) > _BASELINE_ROUNDS:
                 self._ticks.clear()
                 others = [one for one in lanes.values() if one is not heaviest]
@@ -88,7 +91,7 @@ class ConcurrencyLimit:
     def _adapt(self, heaviest: Sample, others: list[Sample], length_s: float) -> None:
         others_throughput = sum(lane.throughput for lane in others)
         throughput = heaviest.throughput + others_throughput
-        active = [one for one in others if one.steps > 1 / 2 and one.is_lighter_than(heaviest)]
+        active = [one for one in others if one.steps > 1 and one.is_lighter_than(heaviest)]
         is_probe = all(round(one.closed_per_s * length_s) <= 1 for one in active)
         has_grown = heaviest.open_count > _UNEQUAL * (self._open_count + 1)
         is_alone = not any(lane.open_count or lane.closed_per_s for lane in others)
@@ -103,7 +106,7 @@ class ConcurrencyLimit:
                 self._others_baseline = others_throughput
                 self._expires_at = self._tick_at + _BASELINE_ROUNDS * length_s
         elif heaviest.limited_s and throughput:
-            gain = max(0, others_throughput - _UNEQUAL * self._others_baseline) / throughput
+            gain = max(0, others_throughput - self._others_baseline) / throughput
             required = self._baseline * (_THROUGHPUT_KEPT - _GAIN_WEIGHT * gain)
             factor = max(required / throughput, 1 / _UNEQUAL if active else 1 / _THROUGHPUT_KEPT)
             step_s = heaviest.load_s / (heaviest.steps or 1)

@@ -67,7 +67,7 @@ class Lane:
         self.limit_s = inf
         self.open_count = self.closed_count = self.limited_count = self.abandoned_count = 0
         self.done_s = self.load_integral = self.steps_integral = 0.0
-        """Sums over the steps that have ended in this tick."""
+        """Sums over this tick. A step in service counts as half done."""
         self.serving: set[Request] = set()
         self.begun: deque[_Waiter] = deque()
         self.queue: deque[_Waiter] = deque()
@@ -207,7 +207,7 @@ class FairQueue:
         lane, now, request.step_s = request.lane, monotonic(), 0.0
         lane.serving.remove(request)
         lane.load_s -= cost_s
-        lane.done_s += cost_s
+        lane.done_s += cost_s / 2
         lane.steps_integral += now - request.step_at
         lane.load_integral += (now - request.step_at) * cost_s
         self._load_s -= cost_s
@@ -250,6 +250,7 @@ class FairQueue:
         self._serving.add(lane)
         lane.serving.add(request)
         lane.load_s += cost_s
+        lane.done_s += cost_s / 2
         self._load_s += cost_s
         self.charge(request, cost_s)
 

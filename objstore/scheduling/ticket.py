@@ -48,12 +48,7 @@ class Ticket(Request):
     __slots__ = ("_moved_bytes", "_needed", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "waited_s")  # fmt: skip
 
     def __init__(
-        self,
-        scheduler: Scheduler,
-        tenant: str,
-        client: Client | None = None,
-        *,
-        is_large: bool = False,
+        self, scheduler: Scheduler, tenant: str, client: Client | None, *, is_large: bool
     ) -> None:
         Request.__init__(self, scheduler.join(tenant, is_large=is_large), client)
         self.waited_s = self._recorded_s = 0.0
@@ -239,6 +234,6 @@ class Ticket(Request):
         self.client = self.account = None
 
 
-_FOR_JOBS: Final = Ticket(Scheduler(BUDGET.get()), "")
+_FOR_JOBS: Final = Ticket(Scheduler(BUDGET.get()), "", None, is_large=True)
 _FOR_JOBS.close()
 CURRENT: Final[ContextVar[Ticket]] = ContextVar("ticket", default=_FOR_JOBS)

@@ -147,10 +147,8 @@ async def open_node(
         health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
         runner = JobRunner([*jobs, health], backend.is_coordinator if backend.peers else None)
         metrics.add(*_process_gauges(workers), *runner.gauges())
-        activity, load = (
-            _job_activity(runner, backend),
-            await _node_load(process, backend, path, workers),
-        )
+        activity = _job_activity(runner, backend)
+        load = await _node_load(process, backend, path, workers)
         await _start_jobs(process, runner, scrub)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load

@@ -53,7 +53,7 @@ class Server:
     @contextlib.asynccontextmanager
     async def busy(self, tenant, *, is_large):
         """Keep a lane at its limit, as the tenant's other requests would."""
-        ticket = Ticket(self.scheduler, tenant, is_large=is_large)
+        ticket = Ticket(self.scheduler, tenant, None, is_large=is_large)
         await ticket.begin(1.0)
         ticket.charge(-1.0)
         ticket.step_at += 3600

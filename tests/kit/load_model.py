@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from unittest import mock
 
 from objstore.model.errors import SlowDown
@@ -65,31 +66,33 @@ class Clients:
 class _Connection(NamedTuple):
     deadline: float
 
-    def has_left(self):
+    def has_left(self) -> bool:
         return _now() > self.deadline
 
-    def shed_if_overloaded(self):
+    def shed_if_overloaded(self) -> bool:
         return False
 
 
-def _now():
+def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
 class _Server:
-    def __init__(self, machine, seed, warm_up_s):
+    def __init__(self, machine: Machine, seed: int, warm_up_s: float) -> None:
         self.machine, self.rng, self.warm_up_s = machine, random.Random(seed), warm_up_s
-        self.loop, limit = asyncio.get_running_loop(), ConcurrencyLimit()
+        self.loop: Any = asyncio.get_running_loop()
+        limit = ConcurrencyLimit()
         self.schedulers = [Scheduler(MemoryBudget()) for _ in range(machine.processes)]
         for number, scheduler in enumerate(self.schedulers):
             self.loop.create_task(scheduler.follow_limit(partial(limit.report, str(number))))
         self.commit_at = self.disk_free_at = -1.0
-        self.commit = None
+        self.commit = [0.0]
+        """When the newest commit ends."""
 
-    def duration(self, mean_s):
+    def duration(self, mean_s: float) -> float:
         return mean_s / self.machine.speed * self.rng.uniform(0.5, 1.5)
 
-    async def write(self, size):
+    async def write(self, size: int) -> None:
         if self.commit_at < _now():
             self.commit_at = max(_now(), self.disk_free_at)
             self.disk_free_at = self.commit_at + self.duration(self.machine.commit_s)
@@ -103,7 +106,7 @@ class _Server:
         if self.machine.network_s:
             await asyncio.sleep(self.duration(self.machine.network_s))
 
-    async def request(self, clients, since):
+    async def request(self, clients: Clients, since: float) -> None:
         connection = _Connection(since + (clients.timeout_s or 1e9))
         ticket = Ticket(
             self.rng.choice(self.schedulers), clients.tenant, connection, is_large=clients.size > 1
@@ -120,16 +123,16 @@ class _Server:
         finally:
             ticket.close()
 
-    async def repeat(self, clients):
+    async def repeat(self, clients: Clients) -> None:
         await asyncio.sleep(self.rng.random() * self.warm_up_s / 8)
         while True:
-            request = self.request(clients, _now())
+            request: Coroutine[Any, Any, object] = self.request(clients, _now())
             if clients.timeout_s:  # The server goes on with a request that its client has given up.
                 request = asyncio.wait([self.loop.create_task(request)], timeout=clients.timeout_s)
             await request
 
-    async def arrive(self, clients):
-        at = 0
+    async def arrive(self, clients: Clients) -> None:
+        at = 0.0
         while True:
             at += self.rng.expovariate(clients.per_s)
             if at > _now():
@@ -141,7 +144,7 @@ def simulate(machine: Machine, *groups: Clients, seed: int = 0) -> tuple[Clients
     """Run the clients for a warm-up and a measurement, and return them with their results."""
     warm_up_s, seconds = max(2, 6 / machine.speed), 10 / machine.speed
 
-    async def main():
+    async def main() -> None:
         server = _Server(machine, seed, warm_up_s)
         for clients in groups:
             for run in [server.repeat] * clients.connections or [server.arrive]:

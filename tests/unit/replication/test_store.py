@@ -776,7 +776,7 @@ def test_clients_that_do_not_take_their_bytes_cost_a_bounded_sum(world, body, da
             extent = await store.write(data_id, 1, body(bytes(6 * 1024 * 1024)))
             downloads, tickets, held = [], [], []
             for _ in range(100):
-                tickets.append(Ticket(scheduler, "one", is_large=True))
+                tickets.append(Ticket(scheduler, "one", None, is_large=True))
                 CURRENT.set(tickets[-1])
                 downloads.append(store.read(extent, 0, extent.size))
                 held.append(len(await anext(downloads[-1])))

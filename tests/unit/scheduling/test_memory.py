@@ -17,7 +17,7 @@ BLOCK_BYTES_MAX = 12 * MIB
 
 
 def opened(scheduler, tenant):
-    return Ticket(scheduler, tenant, is_large=True)
+    return Ticket(scheduler, tenant, None, is_large=True)
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_SEQUENCES", "5"))))
