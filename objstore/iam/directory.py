@@ -519,6 +519,8 @@ class Directory(RecordStore):
     def _policies(self, user: Entity) -> Iterator[tuple[str, str]]:
         """Yield the name and text of each policy of a role, or of a user and its groups."""
         for holder in (user, *map(self._by_id.get, user.groups)):
+            if holder is not None and holder.is_disabled and self.has_minio_dialect:
+                yield f"the disabled group {holder.name}", _NOTHING
             if holder is None or holder.is_disabled:
                 continue
             yield from holder.inline
@@ -529,7 +531,7 @@ class Directory(RecordStore):
 
 
 _NOTHING = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
-"""Stands in for a permissions boundary that was deleted."""
+"""Stands in for a permissions boundary that was deleted, and in MinIO's dialect for the policies of a disabled group."""
 
 
 def link_caller(owner: Caller, share: Share) -> Caller:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
@@ -9,6 +10,8 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from objstore.clock import SystemClock
+from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.testing import S3Server
 from tests.kit.clients.minio_admin import allow, deny, policy
 
@@ -101,3 +104,19 @@ def test_a_deny_of_an_admin_action_covers_the_iam_api(store, is_minio):
     iam = limited(store, "user", "operator", deny("admin:CreateUser"), "iam")
     assert is_denied(iam.create_user, UserName="new") == is_minio
     assert not is_denied(iam.list_users)
+
+
+def test_a_disabled_group_denies_everything_to_its_members(store, is_minio):
+    s3, iam = limited(store, "user", "member", deny("admin:CreateUser")), store.client("iam")
+    iam.create_group(GroupName="team")
+    iam.add_user_to_group(GroupName="team", UserName="member")
+
+    async def set_status(status):
+        endpoint = S3Endpoint(store.endpoint_url, store.access_key, store.secret_key)
+        async with S3Client(endpoint, SystemClock()) as client:
+            query = {"group": "team", "status": status}
+            await client.request("PUT", "minio", b"admin/v3/set-group-status", query=query)
+
+    for status, expected in (("disabled", is_minio), ("enabled", False)):
+        asyncio.run(set_status(status))
+        assert is_denied(s3.create_bucket, Bucket=status) == expected
