@@ -30,6 +30,7 @@ from objstore.iam.sealing import Sealer
 from objstore.model.objects import Identity
 from objstore.model.rate_limits import Subject
 from objstore.policy.caller import Caller, role_caller, with_claims
+from objstore.policy.minio import substitute_name
 from objstore.policy.statement import Policy
 
 __all__ = [
@@ -138,8 +139,8 @@ class OidcView:
 
         All role policies must exist: one that an import left out may have had a Deny.
         """
-        found = sorted(arn.rpartition("/")[2] for arn in self._texts(names))
-        is_usable = found and set(provider.role_policies) <= set(found)
+        found = sorted(arn.rpartition("/")[2] for arn in self._texts(map(self._stored_name, names)))
+        is_usable = found and set(map(self._stored_name, provider.role_policies)) <= set(found)
         return f"oidc/{provider_id(provider)}/{','.join(found)}" if is_usable else None
 
     def policies(self, role_id: str) -> dict[str, str]:
@@ -157,6 +158,10 @@ class OidcView:
         return role_caller(
             identity, path="/", role_id=role_id, tags=(), policies=policies, boundary=None
         )
+
+    def _stored_name(self, name: str) -> str:
+        """An import may have renamed a policy, whose Deny must still apply."""
+        return name if self._texts([name]) else substitute_name(name)
 
     def _texts(self, names: Iterable[str]) -> dict[str, str]:
         texts = {}

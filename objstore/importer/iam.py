@@ -18,7 +18,14 @@ import msgspec
 from objstore.importer.context import Context
 from objstore.importer.iam_admin import AdminClient, Kind
 from objstore.importer.iam_export import IamExport
-from objstore.importer.iam_policies import converted, grants, is_built_in, is_stock, warnings_for
+from objstore.importer.iam_policies import (
+    MINIO_POLICIES,
+    converted,
+    grants,
+    is_built_in,
+    is_stock,
+    warnings_for,
+)
 from objstore.importer.records import ItemError
 from objstore.importer.retry import is_outage
 from objstore.model.distinguished_names import dn_key, is_dn
@@ -93,7 +100,7 @@ class IamImport:
             for name in names:
                 with self._reporting(kind, name):
                     await self._write(kind, name, write)
-                if (kind, name) in self._failed and self._note(kind, name):
+                if (kind, name) in self._failed:
                     with self._reporting(kind, name):
                         await self._revoke(kind, name)
         await self._remove_missing(*self._external, "group", "policy")
@@ -109,9 +116,12 @@ class IamImport:
         except OutboundError as error:
             if error.status not in (400, 404) or not self._export.is_disabled(kind, name):
                 raise
-            if self._note(kind, name):
-                await self._revoke(kind, name)
-            self._warn(kind, name, "it is left out, because it or its user was disabled")
+            await self._revoke(kind, name)
+            self._warn(
+                kind,
+                name,
+                "it is left out, because it or its user was disabled; create it again if you need it",
+            )
 
     async def _choose_ldap_entities(self) -> None:
         """Import the policies of DNs if the destination has LDAP, and report all other external identities."""
@@ -206,7 +216,8 @@ class IamImport:
             self._warn(
                 "user",
                 name,
-                "it is disabled, because MinIO denies everything to a member of a disabled group",
+                "it is disabled, because MinIO denies everything to a member of a disabled group; "
+                "to restore its access, enable both the group and the user",
             )
         if self._is_current("user", name, (key, policies, groups)):
             return
@@ -326,7 +337,10 @@ class IamImport:
 
     async def _revoke(self, kind: Kind, name: str) -> None:
         """Take access from an identity that cannot follow the export. A later successful import restores it."""
-        if kind not in ("user", "service account") or await self._admin.find(kind, name) is None:
+        if kind == "policy" and self._options.is_in_place:
+            await self._block_policy(name)
+        is_imported = kind in ("user", "service account") and self._note(kind, name)
+        if not is_imported or await self._admin.find(kind, name) is None:
             return
         self._record(kind, name, _CLAIMED)
         if kind == "user":
@@ -335,6 +349,14 @@ class IamImport:
         else:
             await self._admin.delete(kind, name)
         self._warn(kind, name, "it loses its access until it can be imported")
+
+    async def _block_policy(self, name: str) -> None:
+        """An OIDC token can name any policy. Without it, the user would escape its Deny, or get the built-in one."""
+        text = json.dumps(self._export.policies[name])
+        if '"Deny"' in text or name in MINIO_POLICIES or self._export.obstacle("policy", name):
+            self._record("policy", name, _CLAIMED)
+            await self._admin.put("add-canned-policy", _DENY_ALL, name=name)
+            self._warn("policy", name, "it denies everything until you replace it")
 
     async def _remove_missing(self, *kinds: Kind) -> None:
         for kind in kinds:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 import zipfile
 import zlib
 from collections.abc import Iterable
@@ -13,6 +11,7 @@ from typing import Any, BinaryIO, Final
 import msgspec
 
 from objstore.model.startup import StartupError
+from objstore.policy.minio import permitted_name, substitute_name
 
 __all__ = ["Group", "IamExport", "PolicyMapping", "ServiceAccount", "User", "read_export"]
 
@@ -153,13 +152,11 @@ class IamExport(msgspec.Struct):
 
 
 def _new_names(names: Iterable[str]) -> dict[str, str]:
-    """IAM ignores case, so lower case keeps its name. The digest prevents collisions, also with the policy claims of tokens."""
+    """IAM ignores case, so lower case keeps its name."""
     taken, new = set[str](), {}
     for name in sorted(names, key=lambda one: (one != "consoleAdmin", one.swapcase())):
-        valid = re.sub(r"[^\w+=,.@-]", "-", name, flags=re.ASCII)[:128]
-        if valid != name or name.lower() in taken:
-            digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()
-            new[name] = f"{valid[:119]}-{digest[:8]}"
+        if permitted_name(name) != name or name.lower() in taken:
+            new[name] = substitute_name(name)
         taken.add(name.lower())
     return new
 

@@ -8,7 +8,9 @@ A policy is converted when it is saved, so the stored text is valid AWS syntax t
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -25,7 +27,9 @@ __all__ = [
     "from_minio",
     "is_admin_action",
     "lost_permissions",
+    "permitted_name",
     "session_policy_from_minio",
+    "substitute_name",
     "with_admin_resources",
 ]
 
@@ -33,6 +37,17 @@ ALLOWS_NOTHING: Final = {"Effect": "Allow", "Action": ["s3:GetObject"], "NotReso
 """A statement that allows nothing. It is used if a conversion removes all statements, because a policy needs at least one."""
 _WITHOUT_RESOURCE: Final = ("admin:", "kms:")
 _ALL_BUCKETS: Final = "arn:aws:s3:::*"
+
+
+def permitted_name(name: str) -> str:
+    """Reduce the name of a policy or group to what IAM permits."""
+    return re.sub(r"[^\w+=,.@-]", "-", name, flags=re.ASCII)[:128]
+
+
+def substitute_name(name: str) -> str:
+    """Return the name of an imported policy or group that cannot keep its own. The digest prevents collisions."""
+    digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()
+    return f"{permitted_name(name)[:111]}-{digest[:16]}"
 
 
 def is_admin_action(action: object) -> bool:

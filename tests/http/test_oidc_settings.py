@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from objstore.api.minio import app
 from objstore.cli.server import translate
 from objstore.model.instant import MS_PER_DAY
+from objstore.policy.minio import substitute_name
 from objstore.s3.dates import iso_date
 from objstore.server.node import open_node
 from tests.http.conftest import Clock, Web, settings_for
@@ -171,6 +172,17 @@ def test_sessions_keep_their_limits(start, issuer):
             await iam.do("GetPolicy", PolicyArn=arn)
             assert (await iam.send("DeletePolicy", PolicyArn=arn)).code == "AccessDenied"
             assert (await iam.send("CreateAccessKey")).status in {400, 403}
+
+    anyio.run(story)
+
+
+def test_a_claim_finds_a_policy_that_an_import_has_renamed(start, issuer):
+    async def story():
+        async with start() as web:
+            await define(web, substitute_name("Data Team"), deny("s3:PutObject", Resource=ALL))
+            for name, may_write in (("Data Team", False), ("Data:Team", True)):
+                answer = await assume(web, issuer.token(web, policy=["readwrite", name]))
+                assert await writes(web, answer) == may_write
 
     anyio.run(story)
 
@@ -408,6 +420,10 @@ def test_its_user_and_administrators_list_and_revoke_a_key(start, sign_in):
                 ]
                 (provider,) = await client("idp/openid/list-access-keys-bulk", **query)
                 assert provider["users"][0]["serviceAccounts"] == [listed]
+            assert (
+                await root("list-access-keys-bulk", users="oidc:ann")
+                == "XMinioAdminInvalidArgument"
+            )
             namesake, other = await sign_in(web, policy="readwrite", email="ann", sub="bob")
             assert await namesake("delete-service-account", accessKey="key") == "AccessDenied"
             assert (await Iam(web).send("CreateUser", UserName="oidc:ann")).status == 400

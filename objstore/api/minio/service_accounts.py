@@ -36,6 +36,7 @@ __all__ = ["ROUTES"]
 _PER_OWNER_MAX: Final = 1000
 _LABEL_CHARACTERS_MAX: Final = 256
 _OIDC_NAME_CHARACTERS: Final = 43
+_ONLY_ITS_USER: Final = "Access Denied. Only its OIDC user can change the secret, policy or expiry. Remove the key instead."
 _EVERYTHING: Final = {"Effect": "Allow", "Action": ["*"], "Resource": ["*"]}
 
 
@@ -119,6 +120,11 @@ async def _oidc_owner(request: AdminRequest, name: str, action: str) -> _Owner |
     if own := owner_id_of(call.caller, name):
         require_on_oidc_keys(call, action, is_own=True)
         return _Owner(call.caller.facts["aws:username"][0], own)
+    if name.startswith(OIDC_NAME_PREFIX):  # Several users can have one name.
+        require_on_oidc_keys(call, action, is_own=False)
+        raise ValidationError(
+            "To list an OIDC user's keys by name, use `mc idp openid accesskey ls`."
+        )
     if len(name) == _OIDC_NAME_CHARACTERS:
         for record, _ in await OidcKeys(request.directory).named(call, name):
             if record.owner == name:
@@ -227,6 +233,8 @@ async def _update(request: AdminRequest) -> None:
     audit.note_parameters({"Status": change.new_status}.get)
     await _require_on_key(request, "UpdateAccessKey", record)
     if is_new := bool(change.new_secret_key or change.new_policy or change.new_expiration):
+        if record.oidc and record.owner_id != owner_id_of(request.call.caller):
+            raise AdminError(403, "AccessDenied", _ONLY_ITS_USER)
         await _require_on_key(request, "CreateAccessKey", record)  # the result amounts to a new key
     changed = _updated(request, record, change)
     grants = is_new or (changed.keys[0].is_active and not record.keys[0].is_active)
