@@ -59,6 +59,10 @@ class StoredObject:
         self._position, self._held, self._rest = -1, b"", iter([b""])
 
     @property
+    def is_sse_kms(self) -> bool:
+        return self._key is not None and self._key.is_sse_kms
+
+    @property
     def keeps_parts(self) -> bool:
         """Whether its parts have sizes that S3 permits."""
         sizes = self.part_sizes

@@ -38,6 +38,9 @@ _STREAMS_MAX: Final = 8
 """Large bodies that are read at once. Each holds several MiB, and more would only make hard disks seek."""
 _SMALL_BYTES: Final = 128 * 1024
 _WAIT_MAX_S: Final = 0.001
+_SSE_KMS: Final = Finding(
+    b"", "its SSE-KMS objects are imported with SSE-S3, and report no key ID", is_failure=False
+)
 _PAGE_SIZE: Final = 1000
 _CURRENT: Final = ContextVar[tuple["DriveBucket", bytes, KeyState] | None]("key", default=None)
 """The key on which a task works. Its metadata is parsed once, however many versions and parts it has."""
@@ -140,8 +143,10 @@ class DriveBucket:
         report, states = self._reader.report, self._installation.listing(self.name)
         while page := await self._run(partial(_page, states)):
             for one in page:
+                if one is _SSE_KMS:
+                    report.warn_once(self.name, _SSE_KMS.reason)
                 # A directory can hold included keys, whatever its own name.
-                if isinstance(one, Finding) and (
+                elif isinstance(one, Finding) and (
                     one.key[-1:] in b"/" or report.includes(self.name, one.key)
                 ):
                     tell = report.fail if one.is_failure else report.warn
@@ -231,6 +236,8 @@ def _page(states: Iterator[KeyState]) -> list[Version | Finding]:
     page: list[Version | Finding] = []
     for versions, findings in states:
         page += findings
+        if any(one.is_sse_kms for one in versions.values()):
+            page.append(_SSE_KMS)
         for number, stored in enumerate(versions.values()):
             page.append(stored.version._replace(is_latest=False) if number else stored.version)
         if len(page) >= _PAGE_SIZE:
