@@ -18,7 +18,7 @@ from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, json_option
 from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
-from objstore.config.volumes import store_directories
+from objstore.config.volumes import concerns_minio, store_directories, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -60,6 +60,7 @@ _SAME_FILESYSTEM: Final = (
     "It protects against deletion, but not against damaged files or a failed drive."
 )
 _REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
+_SAME_SETTINGS: Final = "Use the original's command (serve or server), options and variables, because they affect who has access."
 _ONE_COPY: Final = (
     "The data has one copy, so the loss of any directory loses objects. The server adds redundancy in the background; "
     "`objstore-node status` shows the progress."
@@ -336,9 +337,10 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         result["is_complete"] = not (made.warnings or made.damaged or unreadable)
         result.update(directories=list(map(str, dirs)), shards=made.shards, damaged=made.damaged)
         result.update(warnings=[*made.warnings, *made.replica_warnings], unreadable=unreadable)
-        click.echo(
-            f"Restored {counted(made.shards, 'shard')}. Start the server with: {suggest('serve', *dirs)}"
-        )
+        is_imported = any(map(concerns_minio, dirs))
+        start = suggest("server", *map(volume_of, dirs)) if is_imported else suggest("serve", *dirs)
+        click.echo(f"Restored {counted(made.shards, 'shard')}. Start the server with: {start}")
+        click.echo(_SAME_SETTINGS)
         click.echo(_BESIDE_ORIGINAL if as_new or made.manifest.is_cluster else _REPLACES_ORIGINAL)
         if made.manifest.is_cluster:
             click.echo(_NEW_CLUSTER)

@@ -62,7 +62,8 @@ async def _review(
 ) -> tuple[list[str], list[str], list[str]]:
     """Return the open findings, the acknowledged ones, and what would stop the import."""
     from objstore.cli.server import translate  # noqa: PLC0415 - keeps `--help` fast
-    from objstore.cli.swap import findings, importing, notes, state  # noqa: PLC0415 - see above
+    from objstore.cli.swap import findings, importing, state  # noqa: PLC0415 - see above
+    from objstore.drives.minio_notes import ACKNOWLEDGED  # noqa: PLC0415 - see above
 
     current, record = state.read_state(directories)
     if current is not state.State.SHARED:
@@ -75,7 +76,7 @@ async def _review(
         return differences, [], obstacles
     store = findings.Findings(directories, record)
     await store.compare()
-    texts, known = [one.text for one in store.all()], notes.ACKNOWLEDGED.read(directories)
+    texts, known = [one.text for one in store.all()], ACKNOWLEDGED.read(directories)
     if acknowledge:
-        notes.ACKNOWLEDGED.write(directories, known := texts)
+        ACKNOWLEDGED.write(directories, known := texts)
     return [one for one in texts if one not in known], [one for one in texts if one in known], []

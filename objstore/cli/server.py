@@ -137,7 +137,9 @@ def translate(
     if causes:
         step = f"MinIO has stored this setting; override it with one of these variables: {', '.join(sorted(stored))}"
         raise StartupError(*causes, next_step=step)
-    notice = f"From MinIO    stored settings, which backups omit: {', '.join(sorted(stored))}"
+    notice = (
+        f"From MinIO    stored settings, which other nodes do not get: {', '.join(sorted(stored))}"
+    )
     return translation._replace(notices=[*translation.notices, notice])
 
 

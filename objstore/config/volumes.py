@@ -65,6 +65,7 @@ def concerns_minio(directory: Path) -> bool:
         SET_ASIDE_NAME,
         "minio-import",
         "objstore-minio-outcome.json",
+        "objstore-minio-settings.json",
     )
     return directory.name == STORE_NAME or any(os.path.lexists(directory / one) for one in names)
 

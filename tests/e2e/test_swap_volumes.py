@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import subprocess
+from base64 import b64decode
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from tests.kit.machines.swap_volumes import Site, format_plain, put_plain
 from tests.kit.minio_files import write_file
 from tests.kit.waiting import wait_until
 from tests.needs import require
+from tests.unit.importer.minio.test_codecs import SECRETS, VECTORS
 from tests.unit.importer.minio.test_system_files import SECRET, USER, account
 
 pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore:The HMAC key")]
@@ -95,6 +97,56 @@ def test_settings_are_carried_over_or_decided_or_listed(site, volume):
             site.request("PUT", "box/more", body=b"more")
 
 
+def test_a_restored_store_keeps_the_stored_settings(site, volume, tmp_path):
+    store_settings(volume, api={"cors_allow_origin": "https://app.example"})
+    write_file(volume / ".minio.sys/config/iam/users/a b/identity.json", USER)
+    with site.server(volume, OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES="true"):
+        assert site.run("backup", volume, "--to", tmp_path / "backups") == 0
+        (volume / STORE_NAME / "objstore-minio-settings.json").write_text("{")
+        assert site.run("backup", volume, "--to", tmp_path / "incomplete") == 1
+    assert site.run("restore", *tmp_path.glob("backups/*Z"), "--to", tmp_path / "new") == 0
+    assert f"objstore-node server {tmp_path / 'new'}\n" in site.said
+    with site.server(tmp_path / "new"):
+        assert ("INCOMPLETE" in site.said, "report.jsonl" in site.said) == (True, False)
+        assert site.run("review-minio", tmp_path / "new", "--acknowledge") == 0
+        site.run("status", "--url", site.url)
+        assert "failure" not in site.said
+        for origin, is_allowed in (("https://app.example", True), ("https://other.example", False)):
+            headers = site.request("GET", "box/key", headers={"origin": origin}).headers
+            assert ("access-control-allow-origin" in headers) == is_allowed
+    for path in tmp_path.glob("new/objstore-minio-*"):
+        path.unlink()
+    with site.server(tmp_path / "new") as code:
+        assert (code, "INCOMPLETE" in site.said) == (None, False)
+
+
+def test_a_rejected_policy_denies_everything_until_it_is_imported(site, volume):
+    def write_policy(name, **more):
+        document = policy(deny("s3:PutObject", Resource="arn:aws:s3:::*", **more))
+        write_file(volume / f".minio.sys/config/iam/policies/{name}/policy.json", document)
+
+    for name in ("rejected", "corrected"):
+        write_policy(name, Condition={"Unknown": {"aws:username": "ann"}})
+    with site.server(volume) as code:
+        assert code == 2
+    write_policy("corrected")
+    with site.server(volume, OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES="true"):
+        found = json.loads(site.request("GET", "minio/admin/v3/list-canned-policies").body)
+        assert "Deny" in str(found["rejected"])
+        assert ["s3:PutObject" in str(found[one]) for one in ("rejected", "corrected")] == [
+            False,
+            True,
+        ]
+
+
+def test_the_dry_run_names_a_change_of_encryption(site, volume):
+    vector = next(one for one in VECTORS["objects"] if one["key"] == "ctx/one")
+    metadata = vector["system"] | {"etag": vector["stored_etag"]}
+    put_plain(volume, "box/ctx/one", b64decode(vector["stored"]), **metadata)
+    assert site.run("review-minio", volume, MINIO_KMS_SECRET_KEY=SECRETS.kms_key) == 1
+    assert "box: its SSE-KMS objects" in site.said
+
+
 def test_what_minio_permitted_is_imported(site, volume):
     put_plain(volume, "Photos/a", b"a", **{"X-Amz-Tagging": "note=a%2C%28b%29&aws%3Aid=1"})
     put_plain(volume, "my_data/b.ts", b"b")
@@ -120,6 +172,10 @@ def test_what_minio_permitted_is_imported(site, volume):
         "users/ann/identity": USER,
         "users/has left/identity": {"secretKey": SECRET, "status": "off"},
         "users/bob/identity": {"secretKey": SECRET, "status": "off"},
+        "users/member/identity": USER,
+        "groups/suspended/members": {"members": ["member"], "status": "disabled"},
+        "policydb/users/member": {"policy": "readwrite"},
+        "service-accounts/tablet/identity": account("member"),
         "service-accounts/laptop/identity": account("bob"),
         "service-accounts/phone/identity": account("has left"),
         "service-accounts/orphan/identity": account("former-root"),
@@ -138,7 +194,7 @@ def test_what_minio_permitted_is_imported(site, volume):
         assert site.request("GET", "Photos/a", ("", "")).body == b"a"
         site.request("PUT", "my_data/copy", headers={"x-amz-copy-source": "Photos/a"})
         assert b">a,(b)<" in site.request("GET", "my_data/copy", query={"tagging": ""}).body
-        for name in ("ann", "laptop", "phone", "orphan"):
+        for name in ("ann", "laptop", "phone", "orphan", "member", "tablet"):
             with pytest.raises(OutboundError, match="403"):
                 site.request("PUT", "box/new", (name, SECRET))
         with pytest.raises(OutboundError, match="InvalidBucketName"):

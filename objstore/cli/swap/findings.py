@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore.cli.swap.notes import ACKNOWLEDGED, OUTCOME, SETTINGS
 from objstore.cli.swap.old_files import is_plain
 from objstore.cli.swap.record import ImportRecord, report_file
 from objstore.cli.swap.settings import MinioSettings
 from objstore.cli.swap.state import MOVE_AWAY, REUSED, State, state_after_import
 from objstore.cli.swap.survey import change_since, stamp
 from objstore.config.volumes import SET_ASIDE_NAME, STORE_NAME, has_minio_data, has_store, volume_of
+from objstore.drives.minio_notes import ACKNOWLEDGED, OUTCOME, SETTINGS
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -66,7 +67,8 @@ class Findings:
                 f"the import from MinIO was accepted with {counted(self._record.failed, 'failure')}"
             )
             report = report_file(self._directories).resolve()
-            found.append(Finding("INCOMPLETE", f"{gap}; see {report}"))
+            has_report = os.access(report, os.F_OK)  # A backup omits it.
+            found.append(Finding("INCOMPLETE", f"{gap}; see {report}" if has_report else gap))
         with suppress(OSError):
             earlier = (one for volume in self._volumes for one in volume.glob(f"{SET_ASIDE_NAME}*"))
             for name in sorted({one.name for one in earlier if has_store(one)}):

@@ -19,7 +19,6 @@ import msgspec
 import structlog
 
 from objstore.cli.swap.discard import discard
-from objstore.cli.swap.notes import OUTCOME, SETTINGS, Outcome
 from objstore.cli.swap.old_files import content_hashes
 from objstore.cli.swap.process import JOURNAL_NAME, ImportJob, Message, run_importer
 from objstore.cli.swap.record import ImportRecord, load_record, report_file, save_record
@@ -32,6 +31,7 @@ from objstore.config.addresses import Address
 from objstore.config.settings import ListenSettings, LogSettings, Settings, StorageSettings
 from objstore.config.sockets import bind
 from objstore.config.volumes import has_minio_data, volume_of
+from objstore.drives.minio_notes import OUTCOME, SETTINGS, Outcome
 from objstore.importer.minio.activity import require_stopped
 from objstore.importer.minio.installation import Installation, open_installation
 from objstore.importer.options import MinioDrives, Secrets

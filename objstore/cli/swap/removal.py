@@ -18,7 +18,6 @@ from typing import Final
 
 from objstore.cli.output import suggest
 from objstore.cli.swap.findings import UNFINISHED, Findings
-from objstore.cli.swap.notes import OUTCOME
 from objstore.cli.swap.old_files import (
     bucket_folders,
     compared_files,
@@ -30,6 +29,7 @@ from objstore.cli.swap.old_files import (
 from objstore.cli.swap.record import ImportRecord, report_file
 from objstore.cli.swap.state import CLEANUP_REFUSALS, MOVE_AWAY, read_state, refuse
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, has_minio_data, volume_of
+from objstore.drives.minio_notes import OUTCOME
 from objstore.importer.minio.activity import activity_stamp, require_stopped
 from objstore.integrity.store_check import check_store
 from objstore.model.plural import counted

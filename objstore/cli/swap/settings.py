@@ -8,11 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from objstore.cli.swap.notes import SETTINGS
 from objstore.cli.swap.state import State, read_state
 from objstore.config.minio.classification import Effect, rule_for
 from objstore.config.minio.variables import SWITCHES, MinioVariables
 from objstore.config.volumes import volume_of
+from objstore.drives.minio_notes import SETTINGS
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.records import ItemError
 from objstore.model.errors import ObjstoreError

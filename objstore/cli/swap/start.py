@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from objstore.cli.output import suggest
 from objstore.cli.swap.discard import finish_discarding
 from objstore.cli.swap.findings import NOT_IMPORTED, Finding, Findings
-from objstore.cli.swap.notes import ACKNOWLEDGED, OUTCOME, SETTINGS, Outcome
 from objstore.cli.swap.record import ImportRecord, load_record, save_record
 from objstore.cli.swap.state import IMPORT_REFUSALS, START_REFUSALS, State, read_state, refuse
 from objstore.config.settings import Settings
 from objstore.config.text import printable
-from objstore.config.volumes import has_store, volume_of
+from objstore.config.volumes import concerns_minio, has_store, volume_of
+from objstore.drives.minio_notes import ACKNOWLEDGED, OUTCOME, SETTINGS, Outcome
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
@@ -66,6 +66,10 @@ async def open_imported(
         record = await load_record(node.control)
         if record and not record.finished_at:  # Only the open store reads a majority of its copies.
             refuse(START_REFUSALS, State.IMPORTING, directories)
+        if not any(map(concerns_minio, directories)):
+            record = (
+                None  # It is from an older release's backup, and `review-minio` would not read it.
+            )
         if state is State.BLANK:
             OUTCOME.write(directories, Outcome([_EMPTY]))
         findings, is_compared = Findings(directories, record or ImportRecord()), asyncio.Event()

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from objstore.cluster.drive_records import slot_of
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.drives.control_mirror import cluster_known_in
+from objstore.drives.minio_notes import SETTINGS
 from objstore.drives.read_only import read_files, require_unchanged
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
@@ -180,6 +181,11 @@ def _take(
     warnings, damaged = _database_faults(sources, layout, databases, skipped)
     if inspect_store_key(layout.control_file, list(targets.values())).is_lost:
         warnings.append(KEY_LOST)
+    with writing(part):
+        try:
+            SETTINGS.back_up([*drives.values()], targets.values())
+        except StartupError as error:
+            warnings += [f"{cause}; {error.next_step}" for cause in error.causes]
     saver = ShardSaver(
         {drive.slot: path for drive, path in drives.items()},
         {drive.slot: target for drive, target in targets.items()},

@@ -19,6 +19,7 @@ import msgspec
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
+from objstore.drives.minio_notes import SETTINGS
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.cluster_restore import new_drives, spread_over
@@ -329,7 +330,7 @@ def _copy_files(
     source: Path, directory: Path, skipped: Collection[str], damaged: list[str]
 ) -> None:
     for name in next(os.walk(source), ("", [], []))[2]:
-        if is_own_name(name) and name not in skipped:
+        if (is_own_name(name) or name == SETTINGS.name) and name not in skipped:
             # The backup's own mode may be read-only, or open to everyone on a filesystem without modes.
             (directory / name).touch(mode=0o600)
             try:

@@ -1,9 +1,9 @@
-"""The small JSON files that an import leaves on every drive, which commands read and write beside a running server. Blocks."""
+"""The JSON files that an import from MinIO leaves on every drive. Commands use them beside a running server. Blocks."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, Generic, TypeVar
@@ -53,9 +53,16 @@ class _Note(Generic[_T]):
     def write(self, directories: Sequence[Path], value: _T) -> None:
         """Raises `OSError`. A file that root writes belongs to the server's user."""
         for directory in filter(has_store, directories):
-            replace_file(directory / self.name, msgspec.json.format(msgspec.json.encode(value)))
+            replace_file(directory / self.name, _encoded(value))
             with suppress(PermissionError):
                 os.chown(directory / self.name, (directory / IDENTITY_NAME).stat().st_uid, -1)
+
+    def back_up(self, directories: Sequence[Path], targets: Iterable[Path]) -> None:
+        """Give all targets the copy that counts, because a backup keeps no modification times. Raises like `read` and `write`."""
+        if any(os.access(one / self.name, os.F_OK) for one in directories):
+            content = _encoded(self.read(directories))
+            for target in targets:
+                replace_file(target / self.name, content)
 
     def repair(self, directories: Sequence[Path]) -> None:
         """Copy the file to replaced drives."""
@@ -63,6 +70,10 @@ class _Note(Generic[_T]):
         if 0 < len(missing) < len(directories):
             with suppress(OSError, StartupError):
                 self.write(missing, self.read(directories))
+
+
+def _encoded(value: object) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(value))
 
 
 SETTINGS: Final = _Note("settings", dict[str, str])
