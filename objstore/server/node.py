@@ -106,10 +106,7 @@ async def open_node(
     clock: Clock,
     mode: Mode = Mode.SERVER,
 ) -> AsyncIterator[Node]:
-    """Keep a node open for the length of the block. Raises `StartupError`.
-
-    A caller that passes `readiness` can report the progress of the start.
-    """
+    """Keep a node open for the length of the block. `readiness` shows the progress of its start. Raises `StartupError`."""
     require_sound_table()
     check_instruments(settings.log)
     clock = _corrected(clock) if settings.cluster.join else clock
