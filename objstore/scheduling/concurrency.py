@@ -20,7 +20,7 @@ _GAIN_WEIGHT: Final = 3
 """A share of the work that lighter lanes gain justifies this many times as much loss. Clients with a fixed rate gain none."""
 _UNEQUAL: Final = 1.5
 """Two measurements differ if one is this many times the other."""
-_FIRST_SHARE: Final = 1 / 16
+_FIRST_SHARE: Final = 1 / 8
 _BASELINE_ROUNDS: Final = 240
 
 

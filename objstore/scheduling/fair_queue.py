@@ -157,10 +157,10 @@ class FairQueue:
 
     def leave(self, request: Request) -> None:
         self.end(request)
-        lane = request.lane
+        lane, large = request.lane, self._last_large
         lane.open_count -= 1
         lane.closed_count += 1
-        if lane is not self._last_closed:
+        if lane is not self._last_closed or (lane is not large and large.done_s):
             self._last_closed, self._switched_s = lane, self.charged_s
 
     def try_start(self, request: Request, cost_s: float) -> bool:
@@ -262,7 +262,7 @@ class FairQueue:
     def _release(self) -> None:
         """Start one slice of the waiting steps. This runs at most once in an iteration of the event loop."""
         self._is_release_due, now = False, monotonic()
-        alone_s = 0 if len(self._serving) > 1 else self.charged_s - self._switched_s
+        alone_s = self.charged_s - self._switched_s
         slice_s = min(_SLICE_S, _SHARED_SLICE_S * max(1, alone_s / _SLICE_S))
         self._credit_s, self._passed_s = min(self._credit_s, 0) + slice_s, 0.0
         for lane in sorted(self._waiting, key=Lane.rank) if self._credit_s > 0 else ():

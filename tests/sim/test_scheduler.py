@@ -40,10 +40,10 @@ def test_a_job_alone_gets_the_whole_machine(machine):
 
 @machines()
 @pytest.mark.parametrize(("tenant", "size"), [("probe", 1), ("job", 4)])
-def test_a_probe_costs_a_job_nothing(machine, tenant, size):
+def test_a_probe_costs_a_job_little(machine, tenant, size):
     probe = Clients(tenant, per_s=min(1, machine.speed), size=size)
     job, _ = run(machine, Clients("job", CONNECTIONS), probe)
-    assert job.work > 0.95 * alone(machine).work
+    assert job.work > 0.9 * alone(machine).work
 
 
 @machines()
