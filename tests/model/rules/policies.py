@@ -97,6 +97,8 @@ class Policies(Machine):
         needs = dict.fromkeys(change.actions, change.key)
         if change.source:
             needs["GetObject"] = change.source.key
+        if "DeleteObjectVersion" in needs and self.campaign.command == "server":
+            needs["DeleteObject"] = change.key  # As on MinIO, that Deny also covers versions.
         for name in self.denied if change.actor == USER else ():
             deny = DENIES[name]
             key = needs.get(deny.actions.split()[0])
