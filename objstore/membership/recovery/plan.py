@@ -151,7 +151,7 @@ def emptied_nodes(control: Mapping[str, bytes], surveys: Collection[NodeSurvey])
 
 
 def require_named(emptied: Collection[str], without: Collection[str]) -> None:
-    """Raise `InvalidArgument` for unnamed `emptied_nodes`. As soon as etcd works, they replace the recorded nodes for good."""
+    """Raise `InvalidArgument` for unnamed `emptied_nodes`. Once etcd works, they replace the recorded nodes permanently."""
     if unnamed := sorted(at for at in emptied if not any(is_named(at, name) for name in without)):
         raise InvalidArgument(
             f"the catalog has no majority, and the original drives of {' and '.join(unnamed)} are missing. Start each with "
