@@ -8,6 +8,9 @@ has granted. The writer responds when a majority has confirmed, and every other 
 two majorities share a node, so no such lease is missed. A node that has been offline for `lease_s` holds none and delays nothing.
 
 A node that reaches no majority renews its lease with a write to etcd. A writer sees that item in its own mirror.
+
+A node that lags may count the previous set of data nodes. As in Raft, the majorities of two sets overlap if they differ by one
+node. So nodes are marked out and in one at a time, and only when a majority knows the current set (`are_voters_known`).
 """
 
 from __future__ import annotations
@@ -35,7 +38,8 @@ from objstore.cluster.control.problems import (
 )
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import RENUMBERED, Write
-from objstore.cluster.nodes import REMOVED, NodeRecord
+from objstore.cluster.nodes import NODES, REMOVED, NodeRecord, decode_node
+from objstore.membership.control.sync import MirrorPeer
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
@@ -75,7 +79,7 @@ class ServingLeases:
         self,
         node_id: str,
         mirror: EtcdMirror,
-        peers: Sequence[RemoteNode],
+        peers: Sequence[MirrorPeer],
         members: Callable[[], Collection[NodeRecord]],
         now_s: Callable[[], float],
     ) -> None:
@@ -157,10 +161,25 @@ class ServingLeases:
                     await asyncio.sleep(left_s)
         finally:
             await cancel_and_wait(calls)
-        if self._mirror.is_rebuilt_if_lost() and self._is_majority(
-            self._voters().keys() - confirmed
-        ):
+        if self._is_majority(confirmed) or not self._mirror.is_rebuilt_if_lost():
+            return
+        # Exactly half suffices, unless the other half could be the majority of an earlier set.
+        is_half = not self._is_majority(self._voters().keys() - confirmed)
+        if not (is_half and await self.are_voters_known(confirmed)):
             raise public_error(UNCONFIRMED)
+
+    async def are_voters_known(self, confirmed: Collection[str] = ()) -> bool:
+        """Return whether most data nodes have the current node records, according to their last heartbeats."""
+        items = [item for item in await self._mirror.list(NODES) if decode_node(item).has_drives]
+        revision = max((item.revision for item in items), default=0)
+        needed = self._mirror.position._replace(revision=revision).order
+        informed = [
+            p.node_id for p in self._peers if Position.of(p.control_position).order >= needed
+        ]
+        leaseless = [
+            member.node_id for member in self._members() if 0 < member.level < _LEASE_LEVEL
+        ]
+        return self._is_majority({self._node_id, *confirmed, *informed, *leaseless})
 
     async def _confirm(self, position: tuple[int, ...]) -> dict[str, float]:
         await self._mirror.reach(Position.of(position))

@@ -8,7 +8,7 @@ A gateway holds nothing, so its record is deleted after 60 seconds offline (`obj
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Final
 
 import msgspec
@@ -52,6 +52,8 @@ class MarkOutJob(Job):
         views: Callable[[], Sequence[NodeView]],
         clock: Clock,
         out_after_s: float,
+        *,
+        are_voters_known: Callable[[], Awaitable[bool]],
     ) -> None:
         """`views` returns this node's view of all nodes. With an `out_after_s` of 0, no node is marked out."""
         super().__init__()
@@ -59,6 +61,7 @@ class MarkOutJob(Job):
         self._control = control
         self._peers = peers
         self._views = views
+        self._are_voters_known = are_voters_known
         self._out_after_s = out_after_s
         self._timer = AbsenceTimer(control, ABSENT_NODES, clock, max(out_after_s, GATEWAY_ABSENT_S))
 
@@ -88,6 +91,8 @@ class MarkOutJob(Job):
         def change(before: NodeRecord) -> NodeRecord:
             return msgspec.structs.replace(before, out=out)
 
+        if not await self._are_voters_known():
+            return  # The serving leases allow one change at a time. The next round tries again.
         _log.warning("node_given_up" if out else "node_is_back", address=record.address)
         await record_node(self._control, record.node_id, change)
         await open_rings(self._control, ())

@@ -289,7 +289,12 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         root_keys=root_keys,
         jobs=[
             MarkOutJob(
-                control, peers.others, peers.views, process.clock, settings.cluster.node_out_after_s
+                control,
+                peers.others,
+                peers.views,
+                process.clock,
+                settings.cluster.node_out_after_s,
+                are_voters_known=leases.are_voters_known,
             ),
             EtcdMembersJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),

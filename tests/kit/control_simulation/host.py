@@ -175,7 +175,12 @@ class Host:
         _log.info("node_started")
         jobs = (
             MarkOutJob(
-                control, peers.others, peers.views, process.clock, settings.cluster.node_out_after_s
+                control,
+                peers.others,
+                peers.views,
+                process.clock,
+                settings.cluster.node_out_after_s,
+                are_voters_known=leases.are_voters_known,
             ),
             EtcdMembersJob(control, etcd.node, etcd.membership),
         )

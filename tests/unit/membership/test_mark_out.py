@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import product
 
 import msgspec
@@ -51,9 +52,15 @@ class Watched:
         self.control = control
         self.clock = SetClock()
         self.gone = None
+        self.are_voters_known = True
         self.peers = [FakePeer(number) for number in range(1, nodes)]
         self.watch = MarkOutJob(
-            control, self.peers, lambda: views(self.gone), self.clock, out_after_s
+            control,
+            self.peers,
+            lambda: views(self.gone),
+            self.clock,
+            out_after_s,
+            are_voters_known=lambda: asyncio.sleep(0, self.are_voters_known),
         )
 
     async def out(self, after_s=0.0):
@@ -77,7 +84,9 @@ def test_a_node_that_does_not_come_back_is_given_up_and_welcomed_later(play) -> 
         watched.peers[-1].is_there = False
         assert await watched.out(ABSENT_S - 1) == ([], [])
         assert await watched.out(2) == (["n3"], ["d3"])
-        watched.gone = None
+        watched.gone, watched.are_voters_known = None, False
+        assert await watched.out() == (["n3"], ["d3"])
+        watched.are_voters_known = True
         assert await watched.out() == ([], [])
 
     play(scenario, 4)

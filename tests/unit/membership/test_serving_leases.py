@@ -14,6 +14,7 @@ from objstore.cluster.control.keys import CLUSTER_KEY, RECOVERIES_KEY
 from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.store import Item
 from objstore.cluster.control.view import ControlView, Write
+from objstore.cluster.nodes import record_role
 from objstore.membership.control.serving_leases import LEASES
 from objstore.membership.control.sync import BEHIND_S
 from objstore.model.errors import Unavailable
@@ -51,6 +52,19 @@ async def change(cluster, writer, value):
     stale = [node.name for node in cluster.nodes if serves(node) and node.values()[KEY] != value]
     assert stale == []
     return loop.time() - started_s
+
+
+def test_half_of_the_nodes_confirm_a_change_only_if_another_knows_the_voters(tmp_path):
+    async def scenario(cluster, first, second, *others):
+        first.mirror.is_rebuilt_if_lost = lambda: True
+        for node in others:
+            await node.stop()
+        await change(cluster, first, b"private")
+        await record_role(first.mirror, second.name, is_witness=False)
+        with pytest.raises(Unavailable, match="too few nodes"):
+            await first.store.put(KEY, b"public")
+
+    play(tmp_path, scenario, 4)
 
 
 @pytest.mark.parametrize(("level", "is_served"), [(4, True), (3, False)])
