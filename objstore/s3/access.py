@@ -52,6 +52,8 @@ _PUBLIC: Final = Access.PUBLIC
 _BATCHES: Final = ("DeleteObjects", "MergeVersions")
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 _PAYER: Final = "x-amz-request-payer"
+_ON_MINIO: Final = {"GetObjectAcl": "s3:getbucketpolicy", "PutObjectAcl": "s3:putbucketpolicy"}
+"""Operations on objects that MinIO authorizes on their bucket. Pinned credentials have a Deny of both that no author wrote."""
 _PAIRS: Final = (
     ("s3:ListBucket", "s3:ListBucketVersions"),
     *(
@@ -87,6 +89,14 @@ def authorise(asked: AuthorizationContext) -> None:
         return  # later (s3 rule 7.4.7), unless nothing could let the caller in anyway
     for action in actions_of(asked):
         _require(asked, action)
+    if asked.operation.name in _ON_MINIO and asked.caller.has_minio_denies and not asked.caller.pin:
+        _require_no_deny(replace(asked, key=None), _ON_MINIO[asked.operation.name])
+
+
+def _require_no_deny(asked: AuthorizationContext, action: str) -> None:
+    decision = decision_on(asked, action)
+    if not decision.is_allowed and decision.statement is not None:
+        raise AccessDenied from Refusal(asked, action, decision)
 
 
 def _is_surely_allowed(asked: AuthorizationContext, action: str) -> bool:
@@ -114,9 +124,7 @@ def require_implied(asked: AuthorizationContext, needs: str) -> None:
     if operation.name != "DeleteObject":  # Without a version ID, that one removes nothing.
         actions.append(operation.action)
     for action in map(str.lower, dict.fromkeys(actions)):
-        decision = decision_on(asked, action)
-        if not decision.is_allowed and decision.statement is not None:
-            raise AccessDenied from Refusal(asked, action, decision)
+        _require_no_deny(asked, action)
     if needs:
         _require(asked, needs)
 
