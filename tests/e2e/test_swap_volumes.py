@@ -106,6 +106,7 @@ def test_a_restored_store_keeps_the_stored_settings(site, volume, tmp_path):
         assert site.run("backup", volume, "--to", tmp_path / "incomplete") == 1
     assert site.run("restore", *tmp_path.glob("backups/*Z"), "--to", tmp_path / "new") == 0
     assert f"objstore-node server {tmp_path / 'new'}\n" in site.said
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("objstore-minio-settings.json")} == {0o600}
     with site.server(tmp_path / "new"):
         assert ("INCOMPLETE" in site.said, "report.jsonl" in site.said) == (True, False)
         assert site.run("review-minio", tmp_path / "new", "--acknowledge") == 0
@@ -208,6 +209,7 @@ def test_the_status_shows_late_changes_and_a_failed_user_permits_the_cleanup(sit
     write_file(volume / ".minio.sys/config/iam/users/a b/identity.json", USER)
     os.link(volume / "box/key", volume / "box/linked")
     put_plain(volume, "box/edited", b"before")
+    os.link(volume / "box/edited", volume / "outside")
     with site.server(volume, OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES="true"):
         assert site.run("review-minio", volume, "--acknowledge") == 0
         write_file(volume / "new/file", b"late")
@@ -228,6 +230,7 @@ def test_the_status_shows_late_changes_and_a_failed_user_permits_the_cleanup(sit
     kill = "sys.addaudithook(lambda e, a: e == 'os.remove' and '/box/' in str(a) and os.kill(os.getpid(), 9))"
     assert site.run("cleanup-minio", volume, **site.hook(["os.rename"], 1, kill)) < 0
     edit(b"after!")
+    subprocess.run(["chmod", "-R", "g+w", volume / "box"], check=True)
     assert site.run("cleanup-minio", volume) == 0
     assert [path.name for path in (volume / "box").iterdir()] == ["edited"]
 
@@ -240,6 +243,18 @@ def small_volume(tmp_path):
     format_plain(volume)
     yield volume
     subprocess.run(["umount", "--lazy", volume], check=True)
+
+
+def test_a_cleanup_does_not_begin_if_a_bucket_is_read_only(site, small_volume):
+    put_plain(small_volume, "box/key", b"content")
+    box = small_volume / "box"
+    subprocess.run(["mount", "--bind", "-o", "ro", box, box], check=True)
+    with site.server(small_volume):
+        for option in ("--dry-run", "--yes"):
+            assert site.run("cleanup-minio", small_volume, option) == 2
+            assert (small_volume / ".minio.sys").exists()
+        subprocess.run(["umount", box], check=True)
+        assert (site.run("cleanup-minio", small_volume), box.exists()) == (0, False)
 
 
 @pytest.mark.parametrize("way", ["mount", "link", "compression"])

@@ -12,9 +12,7 @@ from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import PATH, expand_ranges, json_option
 from objstore.cli.output import echo_response, format_size
-from objstore.config.volumes import (
-    store_directories,
-)
+from objstore.config.volumes import store_directories
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -55,7 +53,7 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
     except StartupError as error:
         return print_startup_error(error, "Nothing was removed:")
     except OSError as error:
-        raise click.ClickException(f"{error}. Run the command again to resume.") from error
+        raise click.ClickException(f"{error}. Remove the cause, and run the command again to resume.") from error
     kept = [] if dry_run else cleanup.kept()
     lines = [*notes, f"{'Would remove' if dry_run else 'Removed'} {_amount(files, size)}."]
     lines += [

@@ -14,6 +14,7 @@ import xxhash
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME
 
 __all__ = [
+    "CHUNK_BYTES",
     "bucket_folders",
     "compared_files",
     "content_hashes",
@@ -23,7 +24,7 @@ __all__ = [
     "walk",
 ]
 
-_CHUNK_BYTES: Final = 128 * 1024
+CHUNK_BYTES: Final = 128 * 1024
 _ERASURE_FILE: Final = re.compile(r"/(xl\.meta(\.bkp)?|[0-9a-f-]{36}/part\.\d+(\.meta)?)$")
 _SETTINGS_FILE: Final = re.compile(
     r"config/iam/(?!format\.json|sts/)|buckets/[^./][^/]*/(\.metadata\.bin|.*/fs\.json$)"
@@ -67,7 +68,7 @@ def content_hashes(volume: Path, buckets: Sequence[str]) -> Iterator[int]:
     for entry in _object_files(volume, buckets) if is_plain(volume) else ():
         term = xxhash.xxh32_intdigest(bytes(Path(entry).relative_to(volume)))
         with suppress(OSError), Path(entry).open("rb") as file:
-            while chunk := file.read(_CHUNK_BYTES):
+            while chunk := file.read(CHUNK_BYTES):
                 yield (term := xxhash.xxh32_intdigest(chunk, term))
 
 

@@ -16,13 +16,17 @@ from itertools import chain, filterfalse
 from pathlib import Path
 from typing import Final
 
+import xxhash
+
 from objstore.cli.output import suggest
 from objstore.cli.swap.findings import UNFINISHED, Findings
 from objstore.cli.swap.old_files import (
+    CHUNK_BYTES,
     bucket_folders,
     compared_files,
     content_hashes,
     file_hash,
+    is_plain,
     minio_files,
     walk,
 )
@@ -70,11 +74,14 @@ class Cleanup:
         self.findings = [one.text for one in findings.unacknowledged() if one.label != UNFINISHED]
 
     def count(self) -> tuple[int, int]:
-        """Return the number and the size of the files to remove."""
+        """Return the number and the size of the files to remove. Raises `StartupError` if this user cannot remove one."""
         files = size = 0
         for path in chain.from_iterable(drive.files() for drive in self._drives):
             with suppress(FileNotFoundError):
                 files, size = files + 1, size + path.stat().st_size
+                if not os.access(path.parent, os.W_OK):
+                    step = "make MinIO's directories writable, or run the command as their owner"
+                    raise StartupError(f"{path.parent} is not writable", next_step=step)
         return files, size
 
     def run(self) -> None:
@@ -120,13 +127,13 @@ class _Drive:
         except OSError:
             pass  # Some network filesystems cannot lock a directory.
         self._has_begun = not has_minio_data(self.volume) and self._list.exists()
-        self._verified = 0, 0
+        self._verified, self._is_plain = (0, 0), is_plain(self.volume)
 
     def verify(self, content: int | None) -> bool:
         """Return whether the drive has the imported files and no others. Writes nothing."""
         if self._has_begun:
             return True
-        self._verified = self._walk(len)
+        self._verified = self._walk()
         return self._verified[0] in self._record.fingerprints and (
             content is None or content == sum(content_hashes(self.volume, self._record.buckets))
         )
@@ -176,22 +183,38 @@ class _Drive:
         with self._list.open() as lines:
             for line in lines:
                 with suppress(FileNotFoundError, NotADirectoryError, ValueError):
-                    status = (self.volume / (name := json.loads(line)[0])).lstat()
-                    if line in (_line(name, status), _line(name, status, is_linked=True)):
-                        yield self.volume / name
+                    name, size, modified_ns, changed_ns, digest = json.loads(line)
+                    now = _state(path := self.volume / name)
+                    # chown, chmod and the removal of another hard link also alter the change time.
+                    if now[:2] == (size, modified_ns) and (
+                        now[2] == changed_ns or (self._digest(path), _state(path)) == (digest, now)
+                    ):
+                        yield path
 
-    def _walk(self, write: Callable[[str], object]) -> tuple[int, int]:
+    def _walk(self, write: Callable[[str], object] | None = None) -> tuple[int, int]:
         """Return the fingerprint, and a stricter one that is valid only in this process."""
         fingerprint = strict = 0
         for name, status in compared_files(self.volume, self._record.buckets):
             fingerprint += file_hash(name, status)
-            strict += hash(_line(name, status))
-            if not name.startswith(MINIO_NAME):
-                write(_line(name, status, is_linked=status.st_nlink > 1))
+            state = status.st_size, status.st_mtime_ns, status.st_ctime_ns
+            if write and not name.startswith(MINIO_NAME):
+                digest, state = self._digest(self.volume / name), _state(self.volume / name)
+                write(json.dumps([name, *state, digest]) + "\n")
+            strict += hash((name, state))
         return fingerprint, strict
 
+    def _digest(self, path: Path) -> str:
+        """MinIO never gives the path of a shard to other content, so shards need not be read."""
+        if not self._is_plain and path.name.startswith("part."):
+            return ""
+        digest = xxhash.xxh3_64()
+        with path.open("rb") as file:
+            while chunk := file.read(CHUNK_BYTES):
+                digest.update(chunk)
+        return digest.hexdigest()
 
-def _line(name: str, status: os.stat_result, *, is_linked: bool = False) -> str:
-    """No program can set the change time, but the removal of another hard link alters it."""
-    changed_ns = 0 if is_linked else status.st_ctime_ns
-    return json.dumps([name, status.st_size, status.st_mtime_ns, changed_ns]) + "\n"
+
+def _state(path: Path) -> tuple[int, int, int]:
+    """No program can set the change time."""
+    status = path.lstat()
+    return status.st_size, status.st_mtime_ns, status.st_ctime_ns
