@@ -61,7 +61,8 @@ class Release:
                 if not (checkout / file).is_file():
                     raise SuiteError(
                         f"{checkout / file} is missing. {checkout} must be a checkout of github.com/minio/minio-java at the tag "
-                        f"{self.tag}, with the compiled classes of functional/ in classes/. Their libraries are in {jars}."
+                        f"{self.tag}, with the compiled classes of functional/ in classes/. Their libraries are in {jars}; "
+                        "javac also needs com.github.spotbugs:spotbugs-annotations."
                     )
 
     def tests(self, checkout: Path) -> Iterator[str]:
