@@ -48,7 +48,7 @@ _FLAGS: Final = {
     "--overwrite": "Replace or hide what others wrote at the destination, and repair the differences that --verify found.",
     "--no-delete": "Keep imported versions that were deleted at the source.",
     "--no-configuration": "Copy no bucket configurations besides versioning and object lock, and no users from drives.",
-    "--force-configuration": "Also apply bucket configurations to a destination that holds other objects.",
+    "--force-configuration": "Also apply bucket configurations if the destination holds other objects, or keys have failed.",
     "--ignore-etags": "Do not treat the source's ETags as MD5 digests.",
     "--source-anonymous": "Read the source without credentials.",
     "--source-instance-metadata": "Also ask the EC2 instance metadata service for the source's credentials.",

@@ -102,8 +102,8 @@ class BucketSetup:
             await self._enable_lock(self.source)
         await self._copy_all(("encryption",))
         if self.options.is_in_place:
-            # Those of an earlier attempt would reject the remaining objects, or announce them as new.
-            for name in filter(self._note, ("quota", "notification")):
+            # Those of an earlier attempt would reject, announce or expire the remaining objects.
+            for name in filter(self._note, ("quota", "notification", "lifecycle")):
                 await self._write(name, Setting())
 
     async def after_objects(self) -> None:
@@ -253,7 +253,7 @@ class BucketSetup:
                     else f"its imported {name} configuration is gone from the destination; --overwrite restores it"
                 )
                 return
-            if obstacle := await self._obstacle():
+            if obstacle := await self._obstacle() or self._gap(name, wanted):
                 earlier = "; the earlier import of it is withdrawn" if copied == _WITHDRAWN else ""
                 tell(f"its {name} configuration is not imported, because {obstacle}{earlier}")
                 return
@@ -296,6 +296,25 @@ class BucketSetup:
     async def _present(self, name: str) -> Setting:
         found = await read_setting(self.destination, name) if self._exists else None
         return found or Setting()
+
+    def _gap(self, name: str, wanted: Setting) -> str:
+        """If a key's newest version has failed, a rule may expire the previous one. That delete marker would hide both."""
+        options, bucket = self.options, self.destination
+        if not (
+            name == "lifecycle"
+            and wanted.body
+            and bucket.versioning
+            and bucket.name in self.report.incomplete
+        ):
+            return ""
+        cause = "it could hide the versions that have failed"
+        if options.is_in_place:
+            return "" if options.accepts_failures else cause
+        return (
+            ""
+            if options.force_configuration
+            else f"{cause}; import them, or add --force-configuration"
+        )
 
     async def _obstacle(self) -> str:
         """Return why the bucket's configuration must not change, or the empty string."""

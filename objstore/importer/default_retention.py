@@ -48,7 +48,8 @@ class RetentionGuard:
             return {}
         if await self._is_readable() and self._has_default and await self._may(key, others):
             reason = "its default retention does not apply to imported versions, which keep the source's locks"
-            self._context.report.warn_once(self._bucket.name, reason)
+            if not self._context.options.is_in_place:  # There, the default is the source's own.
+                self._context.report.warn_once(self._bucket.name, reason)
             return _HEADERS
         await self.require_no_default()
         return {}

@@ -83,6 +83,8 @@ class ImportOptions:
     no_configuration: bool = False
     force_configuration: bool = False
     ignore_etags: bool = False
+    accepts_failures: bool = False
+    """Whether an in-place import ends with this pass, even if keys fail."""
 
     @property
     def is_read_only(self) -> bool:

@@ -51,6 +51,8 @@ class Report:
         """The first warnings about what will behave differently at the destination."""
         self.failed_settings = 0
         """The failures of single identities and bucket configurations, which cost no object."""
+        self.incomplete: set[str] = set()
+        """The buckets in which a key has failed."""
         self.shows_all = False
         """Whether to print every failure, and not only the first ones."""
         self.show = show
@@ -78,6 +80,7 @@ class Report:
         self._shown_before, self._shown = self._shown, set()
         self.differences.clear()
         self._warned.clear()
+        self.incomplete.clear()
         self.changes, self.failed_settings = [], 0
         if self._path is None:
             yield
@@ -113,6 +116,8 @@ class Report:
         )
         failure = ImportFailure(*texts)
         self.progress.failed += 1
+        if key:
+            self.incomplete.add(bucket)
         if self.progress.failed <= FAILURES_MAX:
             self.progress.failures.append(failure)
         self.differences.update(differences)

@@ -105,8 +105,17 @@ def test_a_deny_of_all_objects_covers_the_bucket(store, is_minio, kind):
 def test_a_deny_of_a_bucket_policy_action_covers_object_acls(store, is_minio, kind, verb):
     store.client().create_bucket(Bucket=(name := f"acl-{kind}-{verb.lower()}"))
     untagged = {"Null": {"s3:ExistingObjectTag/open": "true"}}
-    denial = deny(f"s3:{verb}BucketPolicy", "s3:GetObject", Resource=f"arn:aws:s3:::{name}*", Condition=untagged)
-    s3, key, acl = limited(store, kind, name, denial), {"Bucket": name, "Key": "k"}, "bucket-owner-full-control"
+    denial = deny(
+        f"s3:{verb}BucketPolicy",
+        "s3:GetObject",
+        Resource=f"arn:aws:s3:::{name}*",
+        Condition=untagged,
+    )
+    s3, key, acl = (
+        limited(store, kind, name, denial),
+        {"Bucket": name, "Key": "k"},
+        "bucket-owner-full-control",
+    )
     s3.put_object(**key, ACL=acl)
     assert is_denied(s3.get_object_acl, **key) == (is_minio and verb == "Get")
     assert is_denied(s3.put_object_acl, **key, ACL=acl) == (is_minio and verb == "Put")

@@ -18,7 +18,7 @@ from objstore.outbound.errors import OutboundError
 from objstore.testing.ports import free_port
 from tests.kit.clients.minio_admin import deny, policy
 from tests.kit.machines.swap_volumes import Site, format_plain, put_plain
-from tests.kit.minio_files import write_file
+from tests.kit.minio_files import ConstructedSet, flip, write_file
 from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.unit.importer.minio.test_codecs import SECRETS, VECTORS
@@ -97,6 +97,49 @@ def test_settings_are_carried_over_or_decided_or_listed(site, volume):
             site.request("PUT", "box/more", body=b"more")
 
 
+@pytest.mark.parametrize("way", ["in place", "accepted", "command"])
+def test_lifecycle_rules_do_not_hide_a_version_that_failed_at_first(way, site, tmp_path):
+    drives, content = ConstructedSet(tmp_path / "minio", 1, 0), os.urandom(5000)
+    rule = "<Status>Enabled</Status><Filter><Tag><Key>a</Key><Value>b</Value></Tag></Filter>"
+    rule += "<Expiration><Days>1</Days></Expiration>"
+    for name, text in {
+        "lifecycle": f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>",
+        "versioning": "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+    }.items():
+        drives.put(f".minio.sys/buckets/box/{name}.xml", text.encode())
+    for key in ("key", "overdue"):
+        drives.put(f"box/{key}", b"draft", version=1, user={"X-Amz-Tagging": "a=b"})
+    drives.put("box/key", content, version=2)
+    flip(shard := drives.part_file(0, "box/key"), 100)
+
+    def has_expired():
+        return b"overdue" not in site.request("GET", "box").body
+
+    if way == "accepted":
+        with site.server(*drives.drives, OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES="true"):
+            wait_until(has_expired, "the rule")
+        return
+    if way == "in place":
+        with site.server(*drives.drives) as code:
+            assert code == 2
+        flip(shard, 100)
+    volume = drives.drives[0] if way == "in place" else tmp_path / "new"
+    with site.server(volume, OBJSTORE_IMPORT_MINIO=str(way == "in place")):
+        if way == "command":
+            words = "import", *drives.drives, "--to", site.url
+            keys = {
+                "DESTINATION_ACCESS_KEY": site.environment["MINIO_ROOT_USER"],
+                "DESTINATION_SECRET_KEY": site.environment["MINIO_ROOT_PASSWORD"],
+            }
+            assert (site.run(*words, **keys), "--force-configuration" in site.said) == (1, True), (
+                site.said
+            )
+            flip(shard, 100)
+            assert site.run(*words, **keys) == 0
+        wait_until(has_expired, "the rule")
+        assert site.request("GET", "box/key").body == content
+
+
 def test_a_restored_store_keeps_the_stored_settings(site, volume, tmp_path):
     store_settings(volume, api={"cors_allow_origin": "https://app.example"})
     write_file(volume / ".minio.sys/config/iam/users/a b/identity.json", USER)
@@ -106,7 +149,9 @@ def test_a_restored_store_keeps_the_stored_settings(site, volume, tmp_path):
         assert site.run("backup", volume, "--to", tmp_path / "incomplete") == 1
     assert site.run("restore", *tmp_path.glob("backups/*Z"), "--to", tmp_path / "new") == 0
     assert f"objstore-node server {tmp_path / 'new'}\n" in site.said
-    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("objstore-minio-settings.json")} == {0o600}
+    assert {
+        path.stat().st_mode & 0o777 for path in tmp_path.rglob("objstore-minio-settings.json")
+    } == {0o600}
     with site.server(tmp_path / "new"):
         assert ("INCOMPLETE" in site.said, "report.jsonl" in site.said) == (True, False)
         assert site.run("review-minio", tmp_path / "new", "--acknowledge") == 0

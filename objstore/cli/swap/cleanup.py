@@ -53,7 +53,9 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
     except StartupError as error:
         return print_startup_error(error, "Nothing was removed:")
     except OSError as error:
-        raise click.ClickException(f"{error}. Remove the cause, and run the command again to resume.") from error
+        raise click.ClickException(
+            f"{error}. Remove the cause, and run the command again to resume."
+        ) from error
     kept = [] if dry_run else cleanup.kept()
     lines = [*notes, f"{'Would remove' if dry_run else 'Removed'} {_amount(files, size)}."]
     lines += [

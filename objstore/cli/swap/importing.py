@@ -171,8 +171,8 @@ async def _attempt(
         await save_record(node.control, record)
         await node.control.put(STRIP_SLASHES_KEY, b"")
         await CompressionPolicy(node.control).set_default(source.settings.compression())
-        volumes = [*map(str, drives.paths)]
-        job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags)
+        volumes, accepts = [*map(str, drives.paths)], settings.storage.import_minio_accept_failures
+        job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags, accepts)
         hashes = chain.from_iterable(content_hashes(one, record.buckets) for one in drives.paths)
         steps: list[Coroutine[None, None, Any]] = [_run(job, readiness), total(hashes)]
         last, content = await gather(steps)
@@ -180,7 +180,7 @@ async def _attempt(
             cause = "MinIO has used the volumes during the import"
             raise StartupError(cause, next_step="stop MinIO, and start the server again")
         failed = last.progress.failed
-        if failed and not settings.storage.import_minio_accept_failures:
+        if failed and not accepts:
             raise _failure_error(last.progress, report)
         SETTINGS.write(directories, source.settings.carried())
         differences = source.settings.differences() + last.changes

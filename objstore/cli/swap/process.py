@@ -39,6 +39,7 @@ class ImportJob(msgspec.Struct, frozen=True):
     destination: S3Endpoint
     report: str
     ignore_etags: bool = False
+    accepts_failures: bool = False
     is_trial: bool = False
 
 
@@ -108,6 +109,7 @@ def _main() -> None:
         destination=_OwnStore(job.destination),
         journal=Path(job.report).with_name(JOURNAL_NAME),
         ignore_etags=job.ignore_etags,
+        accepts_failures=job.accepts_failures or job.is_trial,
         # No client has written to the store, so whatever differs there is from an earlier attempt.
         overwrite=True,
         force_configuration=True,
