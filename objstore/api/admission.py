@@ -12,6 +12,7 @@ from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
 from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
+from objstore.service.objects import ObjectStream
 
 __all__ = ["UNCOUNTED_BYTES_MAX", "Admission"]
 
@@ -66,7 +67,7 @@ class Admission:
 
     def end(self, exchange: Exchange, ticket: Ticket) -> None:
         ticket.report(1, exchange.error_code == "SlowDown")
-        ticket.close()
+        ticket.close(is_download=isinstance(exchange.output, ObjectStream))
         CURRENT.reset(exchange.ticket_token)
 
     async def _wait(self, ticket: Ticket, cost_s: float, tenant: str, bucket: str) -> bool:

@@ -23,11 +23,13 @@ from objstore.model.errors import (
     ObjstoreError,
     PayloadHashMismatch,
     RequestTimeout,
+    SlowDown,
 )
 from objstore.model.limits import KIB
 from objstore.s3.checksums import BodyExpectations
+from objstore.scheduling.accounts import Account
 from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
-from objstore.scheduling.ticket import CURRENT
+from objstore.scheduling.ticket import CURRENT, Ticket
 from objstore.service.hashing import HASH_BATCH_BYTES, RunningDigests
 from objstore.service.ports import BodyDigests, Buffer
 
@@ -206,9 +208,10 @@ class RequestBody:
         if data:
             self.wire_bytes += len(data)
             ticket = CURRENT.get()
-            ticket.count(len(data))
             if ticket.account is not None and ticket.account.is_limited:
-                await ticket.throttle(0, len(data))
+                await _throttle(ticket, ticket.account, len(data))
+            else:
+                ticket.count(len(data))
             if not ticket.step_s or self.wire_bytes > SMALL_BYTES_MAX:
                 cost_s = len(data) * RECEIVED_BYTE_S
                 await ticket.turn(max(cost_s, REQUEST_S) if self._is_ended else cost_s)
@@ -301,3 +304,14 @@ class RequestBody:
             raise BadDigest(
                 f"The {stated.algorithm.name} you specified did not match the calculated checksum."
             )
+
+
+async def _throttle(ticket: Ticket, account: Account, size: int) -> None:
+    """Charge received bytes to the bandwidth limits in slices, so that other transfers advance and `top` shows this one."""
+    while size:
+        piece = min(size, account.piece_bytes)
+        await ticket.throttle(0, piece)
+        ticket.count(piece)
+        ticket.report()
+        if (size := size - piece) and ticket.is_abandoned():
+            raise SlowDown("the client closed the connection while the request waited")

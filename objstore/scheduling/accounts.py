@@ -58,7 +58,7 @@ class Account:
 
     @property
     def piece_bytes(self) -> int:
-        """The most bytes to send after one call of `pace`. All waiting transfers then advance about once a second."""
+        """The most bytes for one call of `pace`. All waiting transfers then advance about once a second."""
         queues = ((one, len(one.waiters) + 1) for one in self._token_buckets(_BYTES))
         sizes = (one.rate(waiting) / (16 + 2 * waiting) for one, waiting in queues)
         return int(max(_PIECE_BYTES_MIN, min([MIB, *sizes])))
@@ -67,13 +67,9 @@ class Account:
         """Wait until the limits allow the work. With `may_reject`, raise `SlowDown` instead of waiting over 5 seconds."""
         try:
             async with asyncio.timeout(WAIT_S_MAX if may_reject else None):
+                await self._take(_BYTES, size_bytes, may_reject=may_reject)  # 0 can only reject.
                 if requests:
-                    await self._take(_BYTES, 0, may_reject=may_reject)  # It can only reject.
                     await self._take(_REQUESTS, requests, may_reject=may_reject)
-                while size_bytes:  # One large charge would stall the other transfers.
-                    piece = min(size_bytes, self.piece_bytes)
-                    await self._take(_BYTES, piece, may_reject=may_reject)
-                    size_bytes -= piece
         except (TimeoutError, SlowDown):
             raise SlowDown(_OVER_LIMIT) from None
 

@@ -36,6 +36,8 @@ _LOAD_S_MAX: Final = 0.128
 """The most work in service, which keeps the catalog's queues below their bounds."""
 _BURST_S: Final = 0.15
 """The work for which an idle lane goes before the others, and a request that has begun before the new ones of its lane."""
+_RETRIES: Final = 8
+"""For each client that gave up waiting, so many of the newest requests go first, with that much less work in service."""
 _STUCK_S: Final = 5.0
 """A step that takes longer, as on a hung drive, no longer counts as in service."""
 
@@ -65,7 +67,7 @@ class Lane:
         self.tenant = tenant
         self.time_s = self.load_s = 0.0
         self.limit_s = inf
-        self.open_count = self.closed_count = self.limited_count = self.abandoned_count = 0
+        self.open_count = self.closed_count = self.limited_count = self.newest_first = 0
         self.done_s = self.load_integral = self.steps_integral = 0.0
         """Sums over this tick. A step in service counts as half done."""
         self.serving: set[Request] = set()
@@ -85,11 +87,10 @@ class Lane:
         return sample
 
     def pop(self) -> _Waiter:
-        """For each client that gave up, the newest request goes first, because that one can still succeed."""
         if self.begun:
             return self.begun.popleft()
-        if self.abandoned_count and self.queue[0].may_reject:
-            self.abandoned_count = min(self.abandoned_count, len(self.queue)) - 1
+        if self.newest_first and self.queue[0].may_reject:
+            self.newest_first -= 1
             return self.queue.pop()
         return self.queue.popleft()
 
@@ -142,10 +143,6 @@ class FairQueue:
         """The total time in which at least one step was in service."""
         return self._busy_s + (monotonic() - self._busy_at if self._serving else 0.0)
 
-    @property
-    def waiting_count(self) -> int:
-        return sum(len(lane.begun) + len(lane.queue) for lane in self._waiting)
-
     def join(self, tenant: str, *, is_large: bool) -> Lane:
         """Return the lane of a new request, which must `leave`."""
         if (found := self._tenants.get(tenant)) is None:
@@ -155,11 +152,12 @@ class FairQueue:
         lane.open_count += 1
         return lane
 
-    def leave(self, request: Request) -> None:
+    def leave(self, request: Request, *, has_given_up: bool) -> None:
         self.end(request)
         lane, large = request.lane, self._last_large
         lane.open_count -= 1
         lane.closed_count += 1
+        lane.newest_first = min(lane.newest_first + _RETRIES * has_given_up, len(lane.queue))
         if lane is not self._last_closed or (lane is not large and large.done_s):
             self._last_closed, self._switched_s = lane, self.charged_s
 
@@ -232,7 +230,8 @@ class FairQueue:
         if lane.load_s >= lane.limit_s and lane.serving:
             lane.limited_count += 1
             return False
-        return self._load_s < _LOAD_S_MAX or lane.load_s * len(self._serving) < _LOAD_S_MAX
+        most_s = _LOAD_S_MAX / _RETRIES if lane.newest_first else _LOAD_S_MAX
+        return self._load_s < most_s or lane.load_s * len(self._serving) < most_s
 
     def _start(self, request: Request, cost_s: float, now: float) -> None:
         lane, tenant = request.lane, request.lane.tenant
@@ -241,6 +240,8 @@ class FairQueue:
         else:
             tenant.time_s = max(tenant.time_s, self._time_s - _BURST_S)
         if lane is tenant.large:
+            if lane is not self._last_large:
+                self._switched_s = self.charged_s
             lane.time_s, self._last_large = max(lane.time_s, tenant.small.time_s - _BURST_S), lane
         elif lane.time_s < tenant.large.time_s - _BURST_S:
             lane.time_s = tenant.large.time_s - _BURST_S

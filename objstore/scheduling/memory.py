@@ -59,13 +59,16 @@ class Hold:
             self.resize(size)
         return fits
 
+    def is_contended(self) -> bool:
+        return self._key in self._budget.waiting
+
     def room(self) -> int:
         """Return the size to which the hold can grow while it leaves most of the free memory to others."""
         return (self.size + max(0, self._budget.free(self._key))) // (_OWNER_TIMES_FREE + 1)
 
-    def take(self, size: int, *, is_urgent: bool = False) -> asyncio.Future[None]:
+    def take(self, size: int) -> asyncio.Future[None]:
         """Wait until an empty hold has grown to `size`. The caller must release it even if the wait is cancelled."""
-        return self._budget.enqueue(self._key, self, size, is_urgent=is_urgent)
+        return self._budget.enqueue(self._key, self, size)
 
     def release(self) -> None:
         self.resize(0)
@@ -79,7 +82,7 @@ class MemoryBudget:
         self.used_bytes = 0
         self._by_use = [0] * len(Use)
         self._held: dict[_Key, int] = {}
-        self._waiting: dict[_Key, deque[tuple[asyncio.Future[None], Hold, int]]] = {}
+        self.waiting: dict[_Key, deque[tuple[asyncio.Future[None], Hold, int]]] = {}
         self._paused: dict[Callable[[], None], None] = {}
         self._is_grant_due = False
 
@@ -95,7 +98,7 @@ class MemoryBudget:
     def pause(self, reclaim: Callable[[], None]) -> None:
         """Until `resume`, call `reclaim` once if others need memory. The longest pause goes first."""
         self._paused[reclaim] = None
-        if self._waiting:
+        if self.waiting:
             self._grant_soon()
 
     def resume(self, reclaim: Callable[[], None]) -> None:
@@ -109,7 +112,7 @@ class MemoryBudget:
         return int(self.total_bytes * ceiling) - self.used_bytes - held // _OWNER_TIMES_FREE
 
     def fits(self, key: _Key, size: int) -> bool:
-        return key not in self._waiting and size <= self.free(key)
+        return key not in self.waiting and size <= self.free(key)
 
     def add(self, key: _Key, change: int) -> None:
         self.used_bytes += change
@@ -117,14 +120,13 @@ class MemoryBudget:
         if held := self._held.pop(key, 0) + change:
             self._held[key] = held
         is_over = self.used_bytes > self.total_bytes
-        if (change < 0 and self._waiting) or (is_over and self._paused):
+        if (change < 0 and self.waiting) or (is_over and self._paused):
             self._grant_soon()
 
-    def enqueue(self, key: _Key, hold: Hold, size: int, *, is_urgent: bool) -> asyncio.Future[None]:
+    def enqueue(self, key: _Key, hold: Hold, size: int) -> asyncio.Future[None]:
         granted = asyncio.get_running_loop().create_future()
         granted.add_done_callback(lambda _: self._grant_soon())  # for those behind a cancelled one
-        queue = self._waiting.setdefault(key, deque())
-        (queue.appendleft if is_urgent else queue.append)((granted, hold, size))
+        self.waiting.setdefault(key, deque()).append((granted, hold, size))
         self._grant_soon()
         return granted
 
@@ -142,18 +144,19 @@ class MemoryBudget:
     def _grant(self) -> None:
         """Serve the owners that hold the least first."""
         self._is_grant_due, is_short = False, self.used_bytes > self.total_bytes
-        for key in sorted(self._waiting, key=lambda key: (-key[1], self._held.get(key, 0))):
-            queue = self._waiting[key]
+        for key in sorted(self.waiting, key=lambda key: (-key[1], self._held.get(key, 0))):
+            queue = self.waiting[key]
             while queue and queue[0][0].done():
                 queue.popleft()
             if queue and self._may_grant(key, queue[0][2]):
                 granted, hold, size = queue.popleft()
                 hold.resize(size)
                 granted.set_result(None)
-            elif queue:
-                is_short = True
+            elif queue:  # Others' downloads do not pay for a tenant whose uploads hold much.
+                holds_little = self._held.get(key, 0) < _SPARE_CEILING * self.total_bytes
+                is_short |= holds_little or key[1] >= Use.READ or (key[0], Use.READ) in self._held
             if not queue:
-                del self._waiting[key]
+                del self.waiting[key]
         if is_short and self._paused:
             self.resume(reclaim := next(iter(self._paused)))
             reclaim()

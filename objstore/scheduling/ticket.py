@@ -6,7 +6,7 @@ The ticket of the running request is in `CURRENT`. Jobs get one that waits for m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
@@ -74,7 +74,7 @@ class Ticket(Request):
         if self._is_shed():
             raise SlowDown("the tenant has too many requests in flight")
         await self.turn(cost_s, may_reject=True)
-        await self.reserve(memory_bytes)
+        await self.reserve(memory_bytes, owner=self.lane.tenant)  # not behind its paused uploads
         return monotonic() - since > LONG_WAIT_S
 
     async def admit(self, requests: float, memory_bytes: int = 0) -> bool:
@@ -187,7 +187,7 @@ class Ticket(Request):
             return
         try:
             async with asyncio.timeout(WAIT_S_MAX if self.is_open and may_reject else None):
-                await self._timed(hold.take(size, is_urgent=not may_reject))
+                await self._timed(hold.take(size))
         except TimeoutError:
             raise SlowDown("other requests use all of the memory") from None
         if may_reject and self.is_abandoned():
@@ -202,12 +202,12 @@ class Ticket(Request):
         self._scheduler.is_spooling = not hold.size
         return bool(hold.size)
 
-    async def reserve(self, size: int) -> None:
+    async def reserve(self, size: int, *, owner: Hashable = None) -> None:
         """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`."""
         if self._needed is not None:
             self.count_held(size)
         elif size and self.is_open:
-            step_s, self._needed = self.step_s, self.hold(Use.CLIENT)
+            step_s, self._needed = self.step_s, self.memory.hold(owner or self.lane, Use.CLIENT)
             await self.take(self._needed, size)
             await self._resume(step_s)
 
@@ -224,12 +224,12 @@ class Ticket(Request):
         self._spare = hold = self._spare or self.hold(Use.SPARE)
         return hold.try_resize(hold.size + size)
 
-    def close(self) -> None:
-        self._scheduler.leave(self)
+    def close(self, *, is_download: bool = False) -> None:
+        """Clients often leave a download that has begun. That does not mean that they have waited too long."""
+        self._scheduler.leave(self, has_given_up=not is_download and self.is_abandoned())
         for hold in (self._needed, self._spare):
             if hold is not None:
                 hold.release()
-        self.lane.abandoned_count += self.is_abandoned()
         self.is_open = False
         self.client = self.account = None
 

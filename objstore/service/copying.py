@@ -23,7 +23,7 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
 from objstore.model.names import NULL_VERSION
-from objstore.model.objects import Conditions, ObjectVersion, Versioning
+from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Versioning
 from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
 from objstore.s3.copy_source import copy_source, with_literal_plus
@@ -157,13 +157,17 @@ class CopySources:
         await call.permission.renew(request)  # A policy can have a condition on the source.
         return await self._find(call, copy_source(request.headers))
 
-    async def _find(self, call: Call, source: CopySource) -> OpenedSource:
+    async def _authorized_bucket(self, call: Call, source: CopySource) -> BucketRecord:
         bucket = await self._registry.find(source.bucket)
         if bucket is None:
             raise NoSuchBucket(bucket_name=source.bucket)
         check_expected_owner(source.expected_owner, bucket)
         bucket = replace(bucket, snapshot=source.snapshot)
         await call.permission.to_copy(bucket, source.key, source.version_id)
+        return bucket
+
+    async def _find(self, call: Call, source: CopySource) -> OpenedSource:
+        bucket = await self._authorized_bucket(call, source)
         state = await self._catalog.find(bucket, source.key, source.version_id)
         call.permission.to_use(state.version)
         version = state.version
@@ -186,17 +190,24 @@ class CopySources:
         )
         # The response never shows a null source version (s3 rule 4.9.6).
         is_null = version.version_id == NULL_VERSION
-        return OpenedSource(bucket, version, None if is_null else version.version_id, key)
+        return OpenedSource(bucket, version, None if is_null else version.version_id, key, source)
 
     async def stream(
         self, call: Call, opened: OpenedSource, start: int, length: int
     ) -> StoredSource:
-        if await self._reader.admit(opened.version, length):
+        async def authorize() -> None:
             await call.permission.renew()
+            await self._authorized_bucket(call, opened.source)
+            call.permission.to_use(opened.version)
+
+        if await self._reader.admit(opened.version, length):
+            await authorize()
         data = await self._reader.at_once(opened.version, start, length, opened.key)
         if data is not None:
             return StoredSource(one_piece(data), length, self._hash_pool)
-        chunks = await self._reader.open(opened.bucket, opened.version, start, length, opened.key)
+        chunks = await self._reader.open(
+            opened.bucket, opened.version, start, length, opened.key, authorize=authorize
+        )
         return StoredSource(chunks, length, self._hash_pool)
 
 

@@ -2,29 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from time import monotonic
 from typing import Final, TypeAlias
 
 from objstore.model.errors import UnreadableData
-from objstore.model.limits import KIB
+from objstore.model.limits import KIB, MIB
+from objstore.scheduling.fair_queue import LONG_WAIT_S
 from objstore.scheduling.memory import Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.service.ports import Buffer
 
-__all__ = ["open_download"]
+__all__ = ["Authorize", "open_download"]
 
 _Read: TypeAlias = Callable[[int, int], AsyncGenerator[Buffer, None]]
 """Given a start and a length, it streams a range of the object."""
+Authorize: TypeAlias = Callable[[], Awaitable[None]]
+_TURN_BYTES: Final = 4 * MIB
+"""A download that never pauses passes its memory on after this many bytes, if others of its tenant wait."""
 _COPIED_BYTES: Final = 32 * KIB
 """Without spare memory, the consumer gets copies of this size, because a connection keeps what it has not sent."""
 
 
 async def open_download(
-    read: _Read, wanted: range, memory_bytes: int
+    read: _Read, wanted: range, memory_bytes: int, authorize: Authorize | None
 ) -> AsyncGenerator[Buffer, None]:
-    """Verify the first piece of a range, and return its stream. `memory_bytes` is the least that `read` needs."""
-    stream = _Download(read, wanted, memory_bytes).stream()
+    """Verify the first piece of a range, and return its stream.
+
+    `memory_bytes` is the least that `read` needs. `authorize` runs if the first piece comes after a long wait.
+    """
+    stream, since = _Download(read, wanted, memory_bytes).stream(), monotonic()
     await anext(stream)
+    if authorize is not None and monotonic() - since > LONG_WAIT_S:
+        try:
+            await authorize()
+        except BaseException:
+            await stream.aclose()
+            raise
     return stream
 
 
@@ -37,6 +51,7 @@ class _Download:
         """The size of the piece that the consumer has, unless that is a copy."""
         self._pieces: AsyncGenerator[Buffer, None] | None = None
         self._rest: Buffer = b""
+        self._turn_end = 0
 
     async def stream(self) -> AsyncGenerator[Buffer, None]:
         """Yield an empty piece when the first one has been read, and then the bytes."""
@@ -58,7 +73,12 @@ class _Download:
                 await self._pieces.aclose()
 
     async def _fill(self, *, may_reject: bool) -> None:
+        if self._pieces and self._wanted.start >= self._turn_end and self._needed.is_contended():
+            await self._pieces.aclose()
+            self._pieces = None
+            self._needed.release()
         if self._pieces is None:
+            self._turn_end = self._wanted.start + _TURN_BYTES
             await self._ticket.take(self._needed, self._memory_bytes, may_reject=may_reject)
             self._pieces = self._read(self._wanted.start, len(self._wanted))
         self._rest = await anext(self._pieces, b"")

@@ -32,7 +32,7 @@ from objstore.model.objects import (
     Upload,
     new_version,
 )
-from objstore.s3.inputs import CopyObjectInput, NewObject
+from objstore.s3.inputs import CopyObjectInput, CopySource, NewObject
 from objstore.s3.storage_class import REDUCED
 from objstore.service.attributes import resolve_attributes
 from objstore.service.encryption import DataKeys, shown_checksum, stored_version
@@ -58,6 +58,7 @@ class OpenedSource(Struct, frozen=True):
     version_id: VersionId | None
     """The version ID for the response header."""
     key: DataKey | None
+    source: CopySource
 
 
 class LinkedCopies:

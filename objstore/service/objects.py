@@ -150,7 +150,14 @@ class ObjectService:
         inline = await self._reader.at_once(head.version, head.start, head.length, key)
         if inline is not None:
             return ObjectStream(head, inline)
-        chunks = await self._reader.open(call.bucket, head.version, head.start, head.length, key)
+
+        async def authorize() -> None:
+            await call.permission.renew()
+            call.permission.to_use(head.version)
+
+        chunks = await self._reader.open(
+            call.bucket, head.version, head.start, head.length, key, authorize=authorize
+        )
         return ObjectStream(head, None, chunks)
 
     async def head_object(self, call: Call, request: GetObjectInput) -> ObjectHead:

@@ -40,7 +40,7 @@ from objstore.scheduling.costs import (
     SMALL_BYTES_MAX,
 )
 from objstore.scheduling.ticket import CURRENT
-from objstore.service.download import open_download
+from objstore.service.download import Authorize, open_download
 from objstore.service.ports import Buffer
 
 __all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
@@ -152,6 +152,8 @@ class ObjectReader:
         start: int,
         length: int,
         key: DataKey | None = None,
+        *,
+        authorize: Authorize | None = None,
     ) -> AsyncGenerator[Buffer, None]:
         """Return a stream of the bytes. A caller that stops early must close it.
 
@@ -166,7 +168,7 @@ class ObjectReader:
             read = partial(self._parts, body, parts, key)
             is_compressed = any(part.form.compression for part in parts.values())
         memory_bytes = WORKING_BYTES if is_compressed else DOWNLOAD_BYTES
-        return await open_download(read, range(start, start + length), memory_bytes)
+        return await open_download(read, range(start, start + length), memory_bytes, authorize)
 
     async def _parts(
         self, body: PartsBody, parts: dict[int, Part], key: DataKey | None, start: int, length: int

@@ -239,11 +239,33 @@ def test_a_key_that_is_revoked_during_the_wait_is_refused(serve, wait):
             blocker = server.without_memory()
         async with blocker:
             reader, _ = await server.send(rendered(call))
-            await until(lambda: server.scheduler.waiting_count or server.scheduler.memory._waiting)
+            await until(lambda: server.scheduler._waiting or server.scheduler.memory.waiting)
             await Iam(web).do("DeleteAccessKey", UserName="job", AccessKeyId=key)
             await asyncio.sleep(0.3)
         assert (await response(reader))[0] == 403
         assert (await web.ask("HEAD", "/box/late")).status == 404
+
+    serve(story)
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_deny_that_is_added_while_a_read_waits_for_memory_applies(serve, is_copy):
+    async def story(server):
+        web, memory = server.web, server.scheduler.memory
+        user, _, _ = await new_user(web, "job")
+        await web.ask("PUT", "/box/film", body=DATA)
+        deny = {"Effect": "Deny", "Action": "s3:GetObject", "Resource": "*"}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [deny]})
+        copy = user.signed("PUT", "/box/copy", (), (("x-amz-copy-source", "/box/film"), *SSE))
+        (others := memory.hold("others", Use.READ)).resize(memory.total_bytes)
+        reader, _ = await server.send(
+            rendered(copy if is_copy else user.signed("GET", "/box/film"))
+        )
+        await until(lambda: any(use is Use.READ for _, use in memory.waiting))
+        await Iam(web).do("PutUserPolicy", UserName="job", PolicyName="p", PolicyDocument=policy)
+        await asyncio.sleep(0.3)
+        others.release()
+        assert (await response(reader))[0] == 403
 
     serve(story)
 

@@ -112,7 +112,7 @@ class StorageSettings:
         Kind.SECONDS,
         "How long the files of deleted objects are kept before their space is freed.",
         default=float(_DAY_S),
-        danger="0 frees space immediately, which rules out recovering the files after an operator error.",
+        danger="0 frees space at once. That rules out recovery after a mistake, and can end downloads of replaced objects.",
     )
     change_log_age_s: float = shared(
         Kind.SECONDS,

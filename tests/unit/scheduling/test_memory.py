@@ -10,7 +10,8 @@ import pytest
 
 from objstore.model.limits import KIB, MIB
 from objstore.scheduling.memory import MemoryBudget, Use
-from objstore.scheduling.ticket import Scheduler, Ticket
+from objstore.scheduling.ticket import CURRENT, Scheduler, Ticket
+from objstore.service.download import open_download
 
 BUDGET = 64 * MIB
 BLOCK_BYTES_MAX = 12 * MIB
@@ -69,8 +70,35 @@ def test_tenants_that_never_release_leave_memory_for_the_next():
                 await asyncio.sleep(0)
             assert waits[0].done()
             assert not waits[-1].done()
+        await opened(scheduler, "a").begin(0, MIB)  # A listing passes its tenant's uploads.
         light = opened(scheduler, "light")
         await light.reserve(MIB)
         assert light.hold(Use.SERVER).try_resize(4 * MIB)
 
     asyncio.run(story())
+
+
+def test_downloads_that_never_pause_take_turns():
+    scheduler, order = Scheduler(MemoryBudget(MIB)), []
+
+    async def read(start, length):
+        for at in range(start, start + length, MIB):
+            await asyncio.sleep(0)
+            yield bytes([at // MIB]) * MIB
+
+    async def download(name):
+        CURRENT.set(opened(scheduler, "a"))
+        received = bytearray()
+        async for piece in await open_download(read, range(8 * MIB), MIB, None):
+            received += piece
+            if order[-1:] != [name]:
+                order.append(name)
+        assert received[::MIB] == bytes(range(8))
+
+    async def story():
+        async with asyncio.TaskGroup() as group:
+            for name in "xyz":
+                group.create_task(download(name))
+
+    asyncio.run(story())
+    assert "".join(order) == "xyzxyz"
