@@ -31,6 +31,7 @@ from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
 
 __all__ = [
+    "OUTDATED",
     "Action",
     "DirectoryPlan",
     "DirectoryProbe",
@@ -49,7 +50,7 @@ REPLICATED_MIN: Final = 3
 
 
 _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
-_OUTDATED = "it is an outdated copy of the drive, and is rebuilt once the other replicas hold all of its catalog"
+OUTDATED: Final = "it is an outdated copy of the drive, and is rebuilt once the other replicas hold all of its catalog"
 
 
 class Freshness(Enum):
@@ -440,7 +441,7 @@ def _plan_member(
     is_current = _freshness(s, probes, known) is Freshness.CURRENT
     action = Action.OPEN if is_current else Action.REINITIALIZE
     # In a cluster, only the drive monitor can check that an outdated catalog is not the last one.
-    cause = s.cause or (_OUTDATED if known.is_partial and not is_current else "")
+    cause = s.cause or (OUTDATED if known.is_partial and not is_current else "")
     if cause:
         action = Action.OFFLINE
     return DirectoryPlan(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=cause)

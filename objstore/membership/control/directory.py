@@ -5,12 +5,15 @@ drive the mirror continues in a temporary folder, so that the node still serves 
 
 The member has its data on one drive. If that drive fails, the member starts without data on another one, and joins etcd again.
 It returns to the old data if that comes back first, because etcd may need it for a quorum.
+
+A node learns only from etcd that a drive is an outdated copy, and needs etcd to bring that drive back into service. So the
+member, which may be the only one, stays on such a drive while it serves or has no other.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -28,6 +31,7 @@ from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
 from objstore.cluster.etcd.member_files import write_fence
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectory
+from objstore.drives.startup_plan import OUTDATED
 from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.limits import MIB
@@ -107,6 +111,8 @@ class ControlDirectory:
         self._temporary = temporary
         self._drives: dict[str, Path] | None = None
         """The directories of the drives in service, by drive ID. None until the node has opened them."""
+        self._outdated: list[Path] = []
+        """The directory of the member, while that is offline as an outdated copy."""
         self._resting: dict[Path, float] = {}
         self._join_at_s = 0.0
         self._checked: set[Path] = set()
@@ -145,9 +151,11 @@ class ControlDirectory:
         """Return whether a new member could start on the member's drive."""
         return self._member_at is not None and _free(self._member_at) >= FREE_BYTES_MIN
 
-    async def open(self, directories: Iterable[DataDirectory]) -> None:
+    async def open(self, directories: Sequence[DataDirectory]) -> None:
         """Begin to use the drives that are in service."""
         self._drives = {one.drive_id: one.directory for one in directories if one.drive}
+        outdated = [one.directory for one in directories if one.cause == OUTDATED]
+        self._outdated = [directory for directory in outdated if directory == self._member_at]
         await self._place()
 
     # --- the drive monitor
@@ -164,6 +172,10 @@ class ControlDirectory:
         if self._drives is None or name in self._drives:
             return
         self._drives.pop(instead_of, None)
+        if path.parent in self._outdated and (
+            name == instead_of or not await asyncio.to_thread(has_member, path.parent)
+        ):
+            self._outdated = []  # Another disk has taken the place of the copy.
         await self._place()  # Close the files of the drive that was there before.
         self._drives[name] = path.parent
         self._resting.pop(path.parent, None)
@@ -225,8 +237,11 @@ class ControlDirectory:
 
     async def _working_drives(self) -> Sequence[Path]:
         """A node opens its drives only when etcd works, and etcd may need one that was mounted after the start."""
-        found = await asyncio.to_thread(self._find_drives) if self._drives is None else ()
-        return found if self._drives is None else [*self._drives.values()]
+        if self._drives is None:
+            return await asyncio.to_thread(self._find_drives)
+        if self.is_open or (self._drives and not (self._member and self._member.is_serving)):
+            self._outdated = []
+        return [*self._drives.values(), *self._outdated]
 
     def _start_member(self) -> None:
         if self._member and (folder := self.member_folder) and monotonic() >= self._join_at_s:

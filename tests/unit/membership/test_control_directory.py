@@ -16,6 +16,7 @@ from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.drives.control_mirror import mirror_in
 from objstore.drives.directories import DataDirectory
+from objstore.drives.startup_plan import OUTDATED
 from objstore.membership.control.directory import ControlDirectory, control_task, mirror_file
 from objstore.membership.control.location import ControlLocation, has_member, locate_control
 from objstore.storage.drive import DriveIdentity
@@ -61,7 +62,7 @@ async def until(is_so):
 
 
 @asynccontextmanager
-async def node_on(drives, etcd, member):
+async def node_on(drives, etcd, member, cause=""):
     control = EtcdMirror(
         mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
     )
@@ -74,7 +75,7 @@ async def node_on(drives, etcd, member):
     ):
         await control.loaded.wait()
         await home.put(CLUSTER_KEY, b"c")
-        await home.open(DataDirectory(path, path.name, drive=object()) for path in drives)
+        await home.open([DataDirectory(at, at.name, drive=not cause, cause=cause) for at in drives])
         yield home
 
 
@@ -201,6 +202,27 @@ def test_the_old_member_data_is_used_again_only_until_the_new_member_has_joined(
 
     asyncio.run(scenario())
     assert has_member(first) != has_joined
+
+
+@pytest.mark.parametrize("is_serving", [False, True])
+def test_the_member_stays_on_an_outdated_drive_while_it_serves_or_has_no_other(
+    tmp_path, is_serving
+):
+    first, second, member = drive(tmp_path, "a"), drive(tmp_path, "b"), Member()
+    give_member_data(first)
+    member.is_serving = is_serving
+
+    async def scenario():
+        async with node_on([first, second], MemoryEtcd(), member, OUTDATED) as home:
+            assert (member.is_on(first), home.has_drive, home.is_open) == (True, True, False)
+            await home.adopt("new-b", second / "control.sqlite", instead_of="b")
+            assert member.is_on(first if is_serving else second)
+            await home.adopt("new-a", first / "control.sqlite", instead_of="a")
+            assert (home.moved_at_s < 0) == is_serving
+            home.lose("new-a")
+            await until(lambda: member.is_on(second))
+
+    asyncio.run(scenario())
 
 
 def test_startup_finds_the_newest_mirror_and_the_member_in_any_position(tmp_path):
