@@ -15,8 +15,8 @@ pytestmark = pytest.mark.system
 SEEDS = scaled(20, 1_000)
 
 
-def simulate(*options):
-    command = [sys.executable, "-m", "tests.kit.control_simulation", *map(str, options)]
+def simulate(*options, module="tests.kit.control_simulation"):
+    command = [sys.executable, "-m", module, *map(str, options)]
     return subprocess.run(
         command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False
     )
@@ -38,6 +38,11 @@ def test_the_properties_hold_and_a_seed_replays_exactly():
     replay = simulate("--seed", SEEDS - 2, "--count", 2, "--trace", "--no-caches").stdout
     assert replay.count(": passed") == 2
     assert run.stdout.endswith(replay)
+
+
+def test_the_original_majority_serves_beside_nodes_of_an_accidental_cluster():
+    run = simulate("--count", 5, module="tests.sim.wrong_volumes")
+    assert run.stdout.count(": passed") == 5, run.stdout + run.stderr
 
 
 @pytest.mark.timeout(1_800)

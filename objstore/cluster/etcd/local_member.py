@@ -1,6 +1,8 @@
 """The managed etcd member of a node: started, supervised and stopped with the node.
 
     * No member starts with an etcd version that does not fit its data or the other members.
+    * Two clusters that were created at the same addresses have the same etcd IDs, so their members would mix their logs. A member
+      therefore stops while most nodes belong to another cluster, and the members of that cluster wait until it has stopped.
     * A member with data simply starts.
     * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size. It
       joins as a learner, which has no vote, and is promoted when it has caught up. If that fails, the learner is removed again.
@@ -116,6 +118,10 @@ class KnownCluster(Protocol):
 
     async def is_reachable(self, sources: Sequence[NodeAddress]) -> bool:
         """Return False if one of these nodes cannot connect to the peer port of this node's etcd."""
+        ...
+
+    def foreign_nodes(self) -> Sequence[NodeAddress]:
+        """Return the addresses of this cluster at which a node of another cluster responds."""
         ...
 
     def has_cluster(self) -> bool:
@@ -239,6 +245,9 @@ class LocalMember:
         is not mistaken for an empty one.
         """
         files = self._files
+        if await self._meets_other_cluster():
+            self._warn("etcd_waits_for_other_cluster", [*map(str, self._cluster.foreign_nodes())])
+            return None
         if self._failures.suspects_data:
             await self._give_up_data()
         if not (files.has_data() or files.is_bootstrapping):
@@ -256,6 +265,18 @@ class LocalMember:
             return None
         self._is_joining = files.is_joining
         return [] if files.has_data() else files.bootstrap_options()
+
+    def _is_outnumbered(self) -> bool:
+        return 2 * len(self._cluster.foreign_nodes()) > len(self._nodes)
+
+    async def _meets_other_cluster(self) -> bool:
+        """A foreign member is harmless if this cluster's etcd already serves beside it."""
+        urls = [node.member_url for node in self._cluster.foreign_nodes()]
+        if not urls or self._is_outnumbered():
+            return bool(urls)
+        if any(part.is_serving for part in (await self._reports()).values()):
+            return False
+        return bool(await running_versions(urls, self._credentials.client_context))
 
     async def _first_start(self) -> list[str] | None:
         is_trial = await self._cluster.awaits_admission() or bool(self.problem)
@@ -458,8 +479,8 @@ class LocalMember:
             kill()
 
         async def watch_generation() -> None:
-            """The other nodes may have rebuilt etcd while this one was paused or cut off."""
-            while self._cluster.fence() <= self._generation:  # noqa: ASYNC110 - a cheap read
+            """The other nodes may have rebuilt etcd while this one was cut off, or returned with other volumes."""
+            while self._cluster.fence() <= self._generation and not self._is_outnumbered():  # noqa: ASYNC110 - a cheap read
                 await asyncio.sleep(_CHECK_S)
             kill()
 

@@ -29,6 +29,7 @@ __all__ = [
     "CLOCK_ALARM_MS",
     "LENGTH_BYTES",
     "NAME_FOR_TLS",
+    "OTHER_CLUSTER",
     "PREAMBLE_BYTES",
     "SECRET_ID_BYTES",
     "ClockReading",
@@ -50,6 +51,8 @@ SECRET_ID_BYTES: Final = 8
 PREAMBLE_BYTES: Final = len(_MAGIC) + 1 + SECRET_ID_BYTES
 NAME_FOR_TLS: Final = "objstore"
 """A placeholder TLS server name. `ssl` requires one, but peers do not verify it."""
+OTHER_CLUSTER: Final = "belongs to cluster"
+"""The words by which a node recognizes this rejection from any release."""
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
 LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
@@ -173,8 +176,8 @@ def objection(own: Handshake, other: Handshake) -> str:
         )
     if own.cluster and other.cluster and own.cluster != other.cluster:
         return (
-            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}. If nodes were "
-            "started on empty or wrong volumes, stop all of those first, and mount their original drives. Otherwise correct "
+            f"{own.name} {OTHER_CLUSTER} {own.cluster} and {other.name} to cluster {other.cluster}. If nodes were "
+            "started on empty or wrong volumes, stop those, and mount their original drives. Otherwise correct "
             "--join and --peer-address, or move aside the directories of the node that should change clusters"
         )
     return ""

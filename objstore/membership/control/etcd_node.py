@@ -38,6 +38,7 @@ from objstore.cluster.feature_level import mirrored_level
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, list_nodes
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
+from objstore.cluster.peers.handshake import OTHER_CLUSTER
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import ClusterSecret
@@ -106,10 +107,17 @@ async def needed_program(
 
 def managed_etcd(peers: Peers, secrets: Sequence[ClusterSecret]) -> EtcdSettings:
     """Return the client settings. The endpoints follow the nodes, because any of them may run a member."""
-    urls = LiveSequence(lambda: [node.client_url for node in _current_nodes(peers)])
-    return EtcdSettings(
-        urls, KEY_PREFIX, tls=etcd_client_context(secrets), watch_probe_s=WATCH_PROBE_S
-    )
+
+    def urls() -> list[str]:
+        nodes, foreign = _current_nodes(peers), _foreign_nodes(peers)
+        return [node.client_url for node in [n for n in nodes if n not in foreign] or nodes]
+
+    tls = etcd_client_context(secrets)
+    return EtcdSettings(LiveSequence(urls), KEY_PREFIX, tls=tls, watch_probe_s=WATCH_PROBE_S)
+
+
+def _foreign_nodes(peers: Peers) -> list[NodeAddress]:
+    return [node_address(peer.address) for peer in peers.others if OTHER_CLUSTER in peer.refusal]
 
 
 def _current_nodes(peers: Peers) -> Sequence[NodeAddress]:
@@ -430,6 +438,9 @@ class EtcdNode:
         if node not in self._nodes:
             raise Unavailable("not a peer", peer=address)
         return bool(await running_versions([node.member_url], self._calling))
+
+    def foreign_nodes(self) -> Sequence[NodeAddress]:
+        return [node for node in _foreign_nodes(self._peers) if node in self._nodes]
 
     def has_cluster(self) -> bool:
         return self._peers.roster.knows_cluster or bool(self.control.cluster)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -83,13 +83,10 @@ async def open_cluster_control(
     """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster."""
     location, is_managed = setup.location, setup.external is None
     jitter, setting = random.Random(), RebuildSetting()  # noqa: S311 - spreads retries
-    refusals: list[Exception] = []
 
     def on_fatal(error: Exception) -> None:
-        _log.error("cluster_control_ended", cause=str(error))
-        if isinstance(error, OtherCluster):
-            refusals.append(error)
-        else:
+        if not isinstance(error, OtherCluster):  # `ControlHealth` reports that.
+            _log.error("cluster_control_ended", cause=str(error))
             home.wake()  # The mirror continues on another drive.
 
     def place(member: Member | None) -> ControlDirectory:
@@ -135,18 +132,15 @@ async def open_cluster_control(
         await enter(loops)
         for handlers in (repair, sync, recovery):
             handlers.register(peers.router)
-        await _check_cluster(control, refusals)
+        if control.cluster:
+            await wait_for_event(control.loaded, _FIRST_LOAD_S)
+        if isinstance(control.problem, OtherCluster) and not is_managed:
+            raise StartupError(
+                str(control.problem), next_step="set --control to the etcd of this node's cluster"
+            )
         membership = EtcdMembership(node.etcd) if is_managed else None
         yield ClusterControl(
             home, removal, membership, rebuild, node, health.report_to, repair.restored_buckets
-        )
-
-
-async def _check_cluster(control: EtcdMirror, refusals: Sequence[Exception]) -> None:
-    """Refuse a start with the etcd of another cluster. One that does not respond soon is not waited for."""
-    if control.cluster and not await wait_for_event(control.loaded, _FIRST_LOAD_S) and refusals:
-        raise StartupError(
-            str(refusals[0]), next_step="set --control to the etcd of this node's cluster"
         )
 
 

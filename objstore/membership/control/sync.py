@@ -97,7 +97,7 @@ class PeerSync:
         """Follow etcd and the peers until cancelled."""
         try:
             loops = TaskScope("control_task_failed").add(self._repair_own)
-            loops.add(self._mirror.follow, may_return=True)  # It reports why it returns.
+            loops.add(self._follow, may_return=True)
             async with loops, asyncio.TaskGroup() as self._group:
                 if self._load_at_s is None:
                     await self._compare_first()
@@ -109,6 +109,14 @@ class PeerSync:
             raise
         finally:
             self._group = None
+
+    async def _follow(self) -> None:
+        """Follow etcd until the drive fails. Another cluster's etcd goes away when its nodes get their original volumes back."""
+        await self._mirror.follow()
+        while isinstance(self._mirror.problem, OtherCluster):
+            await asyncio.sleep(_RETRY_S)
+            self._mirror.reconnect()
+            await self._mirror.follow()
 
     async def _compare_first(self) -> None:
         """Get the positions of the peers without waiting for a heartbeat. Any lag counts as overdue."""

@@ -14,7 +14,7 @@ from objstore import __version__
 from objstore.cluster.cluster_time import CorrectedClock
 from objstore.cluster.peers.bulk_stream import Allocator
 from objstore.cluster.peers.credentials import credentials_of
-from objstore.cluster.peers.handshake import Handshake
+from objstore.cluster.peers.handshake import OTHER_CLUSTER, Handshake
 from objstore.cluster.peers.local_node import DIFFERENT_SECRETS, LocalNode
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
@@ -76,7 +76,7 @@ async def find_cluster(peers: Peers, readiness: Readiness) -> Loop:
             seeds.survey(), peers.first_contact(_FIRST_CONTACT_S)
         )
         causes = seeds.copies or objections or (seeds.refusals if waiting else ())
-        if causes and not _may_be_their_fault(causes, roster):
+        if causes and not _may_be_their_fault(causes, peers):
             raise StartupError(*causes, next_step=_UNCHANGED)
         waiting = "; ".join(causes) or waiting
         if not waiting:
@@ -85,11 +85,11 @@ async def find_cluster(peers: Peers, readiness: Readiness) -> Loop:
         await asyncio.sleep(_SURVEY_S)
 
 
-def _may_be_their_fault(causes: Sequence[str], roster: Roster) -> bool:
-    """Return whether a new node should wait for the other seeds, because at most half of them have another secret."""
-    others = set(roster.seeds) - {roster.address}
-    is_secret = all(DIFFERENT_SECRETS in cause for cause in causes)
-    return is_secret and not roster.knows_cluster and 2 * len(set(causes)) <= len(others)
+def _may_be_their_fault(causes: Sequence[str], peers: Peers) -> bool:
+    """Return whether to wait, because the rejecting nodes may be on wrong volumes, or at most half have another secret."""
+    others = {*peers.roster.seeds, *peers.addresses} - {peers.address}
+    rest = {cause for cause in causes if OTHER_CLUSTER not in cause}
+    return all(DIFFERENT_SECRETS in cause for cause in rest) and 2 * len(rest) <= len(others)
 
 
 def report_wait(readiness: Readiness, cause: str) -> None:

@@ -64,6 +64,9 @@ class _Known:
         remaining = [node for node in self._nodes if node not in self._removed]
         return target_size if self._node in remaining[:target_size] else 0
 
+    def foreign_nodes(self) -> list[NodeAddress]:
+        return []
+
     def has_cluster(self) -> bool:
         """See `Knowledge`."""
         return False
