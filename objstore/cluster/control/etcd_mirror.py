@@ -516,6 +516,9 @@ class EtcdMirror:
         return True
 
     def _check_identity(self, known: ControlDump, found: ControlDump) -> None:
+        is_unfinished = not found.cluster or found.recoveries < self.fence
+        if is_unfinished and self.awaits_rebuild and self.is_rebuilt_if_lost():
+            raise ControlStoreUnfit("the nodes are rebuilding it: wait for that to end")
         if known.cluster and not found.cluster:
             raise ControlStoreUnfit(
                 "it has lost this cluster's data: run `objstore-node cluster recover`",

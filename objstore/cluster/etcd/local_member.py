@@ -84,7 +84,10 @@ _POSTPONED_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.etcd")
 
-_LOST: Final = "most etcd members have lost their data: mount their drives, or else run `objstore-node cluster recover`"
+_LOST: Final = (
+    "most etcd members have lost their data. Unless the nodes rebuild etcd by themselves, "
+    "mount their drives, or else run `objstore-node cluster recover`"
+)
 _VOTER_OFFLINE: Final = (
     "etcd before 3.5.30 adds no member while another is offline: start or remove the offline nodes"
 )

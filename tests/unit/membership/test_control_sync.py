@@ -158,5 +158,9 @@ def test_an_etcd_from_before_a_recovery_is_refused(tmp_path):
         await asyncio.sleep(20)
         assert (first.values(), first.readiness.problems()) == ({}, {})
         assert "before the last recovery" in first.readiness.notices()["etcd"]
+        first.mirror.is_rebuilt_if_lost = lambda: True
+        first.mirror.raise_fence(2)
+        await asyncio.sleep(20)
+        assert "the nodes are rebuilding it" in first.readiness.notices()["etcd"]
 
     play(tmp_path, scenario)
