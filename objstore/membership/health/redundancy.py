@@ -134,13 +134,12 @@ def line_of(safety: Redundancy) -> str:
 
 def _cause(safety: Redundancy) -> str:
     if safety.etcd_missing:
-        effect = (
-            "it accepts no writes" if safety.control_error else "one more loss would end its quorum"
-        )
+        missing = f"etcd is not running on {' and '.join(safety.etcd_missing)}"
+        if safety.control_error:  # No node can join or be removed now.
+            return f"{missing}, and it accepts no writes. The warnings of `objstore-node cluster status` say what it needs."
         return (
-            f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or see "
-            "its warning in `objstore-node cluster status` and its log. "
-            "If it is lost, run `objstore-node cluster remove NODE`."
+            f"{missing}, and one more loss would end its quorum. A running node joins etcd by itself, or logs why it cannot. "
+            "Start a stopped node, or if it is lost, run `objstore-node cluster remove NODE`."
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"

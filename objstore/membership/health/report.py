@@ -148,8 +148,12 @@ def _offline(report: HealthReport) -> list[str]:
 def _problems(report: HealthReport) -> Iterator[Problem]:
     if offline := _offline(report):
         yield Problem(name="nodes", text=f"no response from {', '.join(offline)}")
+    # A node that is offline, starting or stopping is reported once, and not again for each check that it lacks.
+    absent = {*offline, *(at for one in report.problems if one.name == "state" for at in one.nodes)}
+    own = [view.address for view in report.nodes if view.state == "self"]
     for one in report.problems:
-        is_silent = one.severity == "unknown" and one.nodes and one.nodes[0] in offline
+        subject = {"unknown": one.nodes, "skipped": own}.get(one.severity)
+        is_silent = subject and subject[0] in absent
         is_explained = is_silent or (one.name == LINKS and offline)
         # Each node caches its own count of unrecoverable objects, so the current count replaces those.
         if not is_explained and not (one.name == UNRECOVERABLE and report.healing):
