@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from itertools import count
 from typing import Final
 
 import msgspec
 
 from objstore.cli.cluster.backup import time_of
+from objstore.cli.output import echo
 from objstore.membership.control.rebuild import RECOVER
 from objstore.membership.recovery.catalog_copies import ShardLoss
 from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
@@ -16,11 +18,13 @@ from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
+from objstore.tasks import background
 
 __all__ = ["plan_lines", "result_lines", "run_recovery", "show_plan"]
 
 _STARTING_TRIES: Final = 16
 _STARTING_PAUSE_S: Final = 0.5
+_PROGRESS_S: Final = 4.0
 _OLDER_RELEASE: Final = (
     "A node runs an older release, so only etcd is rebuilt. If the catalog has lost its majority too, upgrade the "
     "surviving nodes and repeat the command."
@@ -46,7 +50,7 @@ async def run_recovery(
         show(line)
     if command.is_dry_run:
         return plan
-    report = await RECOVER_CLUSTER.call(node, command)
+    report = await _call(node, command)
     stated = set(plan_lines(plan))
     for line in plan_lines(report):
         if line not in stated:
@@ -69,12 +73,25 @@ async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
     request = RecoverCommand(command.without, is_dry_run=True)
     for _ in range(_STARTING_TRIES):
         try:
-            return await RECOVER_CLUSTER.call(node, request)
+            return await _call(node, request)
         except Unavailable as error:
             if not is_unknown_method(error):
                 raise
         await asyncio.sleep(_STARTING_PAUSE_S)
-    return await RECOVER_CLUSTER.call(node, request)
+    return await _call(node, request)
+
+
+async def _call(node: Client, command: RecoverCommand) -> RecoveryReport:
+    """Report progress, because a lost etcd shows only as timeouts."""
+    step = "Checking etcd and the catalog" if command.is_dry_run else "Recovering"
+
+    async def report() -> None:
+        for number in count(1):
+            await asyncio.sleep(_PROGRESS_S)
+            echo(f"{step} ({number * _PROGRESS_S:.0f} s)", err=True)
+
+    async with background(report):
+        return await RECOVER_CLUSTER.call(node, command)
 
 
 def plan_lines(plan: RecoveryReport) -> Iterator[str]:

@@ -393,7 +393,9 @@ class Recovery:
         if found or all(each.generation[0] < fence for each in states):
             # A rebuild was interrupted, so the members' data is of no use.
             states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
-        judge(states, silent, lost, members_count=await self._members_count())
+        # Members that cannot serve let this request time out, and their number does not matter then.
+        count = await self._members_count() if any(each.has_etcd for each in states) else 0
+        judge(states, silent, lost, members_count=count)
         return await self._choose(states, silent)
 
     async def _choose(

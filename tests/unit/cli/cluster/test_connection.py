@@ -20,6 +20,7 @@ from objstore.membership.health.diagnosis import PROBLEMS, Diagnosis
 from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE
 from objstore.membership.health.redundancy import SAFETY, Redundancy
 from objstore.membership.nodes.changes import CHANGE, Outlook
+from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoveryReport
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit, LossLimits
 from objstore.observability.health import Readiness
@@ -84,9 +85,27 @@ def test_status_of_a_starting_node_says_what_its_startup_is_waiting_for(run):
     assert versions.startswith("WARNING: nodes run different versions (1.0, 1.1)")
     assert problem == "NOT READY a:1: starting: waiting for etcd"
     assert "Fault tolerance is unknown" in verdict
+    assert "could not be checked" not in output
     document = json.loads(run(router, "status", "--json")[1])
     assert document["safety"] is None
     assert document["problems"][0]["is_blocking"]
+
+
+def test_a_slow_recovery_reports_progress(run, monkeypatch):
+    lines = []
+    monkeypatch.setattr("objstore.cli.cluster.recover._PROGRESS_S", 0.01)
+    monkeypatch.setattr("objstore.cli.cluster.recover.echo", lambda line, err: lines.append(line))
+
+    async def recover(command):
+        step = "Checking etcd" if command.is_dry_run else "Recovering"
+        while not any(line.startswith(step) for line in lines):  # noqa: ASYNC110 - the command runs elsewhere
+            await asyncio.sleep(0.01)
+        return RecoveryReport(source="a:1", items=1, not_heard=())
+
+    router = Router()
+    router.register(RECOVER_CLUSTER, recover)
+    code, output = run(router, "recover", "--yes")
+    assert (code, "etcd was rebuilt" in output) == (0, True)
 
 
 @pytest.mark.parametrize("failing", [PROBLEMS, FAULT_TOLERANCE, HEALING, SAFETY])
