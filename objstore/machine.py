@@ -30,10 +30,11 @@ import os
 import resource
 import select
 import socket
+import struct
 import sys
 import tempfile
 import termios
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -44,26 +45,34 @@ __all__ = [
     "LACKING",
     "READ_AT_ONCE",
     "UNNAMED",
+    "UNSUPPORTED",
     "ThreadPool",
     "descriptors",
+    "descriptors_of",
     "forget_pages",
     "full_segments",
     "give_back",
     "has_hung_up",
+    "is_copy_on_write",
     "is_linux",
+    "is_locked_by_others",
     "limit_unsent_bytes",
     "lower_thread_priority",
     "reserve",
     "resident_bytes",
     "shared_memory",
     "sync_content",
+    "sync_directory",
     "unacknowledged_bytes",
     "use_large_pages",
 ]
 
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
 _DATA_NICE: Final = 5
-_NO_RESERVING: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+_COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
+"""The `statfs(2)` types of btrfs, bcachefs and NILFS."""
+_OVERLAY: Final = 0x794C7630
 _LIBRARY: Final = ctypes.CDLL(None)
 _FALLOCATE: Final = getattr(_LIBRARY, "fallocate64", None) or getattr(_LIBRARY, "fallocate", None)
 """Offsets have 64 bits under the first name everywhere; musl has the second one only, with 64 bits, too."""
@@ -114,6 +123,37 @@ def sync_content(descriptor: int) -> None:
     getattr(os, "fdatasync", os.fsync)(descriptor)
 
 
+def sync_directory(directory: Path, sync: Callable[[int], None] | None = None) -> bool:
+    """Make a directory's entries durable. Return False if the filesystem has no such call, like many network shares."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        (sync or os.fsync)(descriptor)
+    except OSError as error:
+        if error.errno not in UNSUPPORTED:
+            raise
+        return False
+    finally:
+        os.close(descriptor)
+    return True
+
+
+def is_copy_on_write(directory: Path) -> bool:
+    """Return whether a write to a mapped file needs free space even if the file is preallocated."""
+    status = (ctypes.c_ulong * 32)()
+    if not is_linux() or _LIBRARY.statfs(os.fsencode(directory), status):
+        return False
+    kind, inodes = status[0], status[5]
+    # An overlay reports the figures of its upper layer, and btrfs counts no inodes.
+    return kind in _COPY_ON_WRITE or (kind == _OVERLAY and not inodes)
+
+
+def is_locked_by_others(descriptor: int) -> bool:
+    """Return whether another process has a POSIX lock on any part of a file. Works only on Linux."""
+    query = struct.pack("hhqqq", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+    kind: int = struct.unpack_from("h", fcntl.fcntl(descriptor, fcntl.F_GETLK, query))[0]
+    return kind != fcntl.F_UNLCK
+
+
 def forget_pages(descriptor: int) -> None:
     """Have the next reader ask the drive; a system without this keeps what it has in memory."""
     if hasattr(os, "posix_fadvise"):
@@ -127,7 +167,7 @@ def reserve(descriptor: int, size_bytes: int) -> bool:
     try:
         os.posix_fallocate(descriptor, 0, size_bytes)
     except OSError as error:
-        if error.errno not in _NO_RESERVING:
+        if error.errno not in UNSUPPORTED:
             raise
         return False
     return True
@@ -178,6 +218,22 @@ def descriptors() -> list[int] | None:
         return [int(name) for name in os.listdir(_OWN_DESCRIPTORS)]  # noqa: PTH208 -- names, no paths
     except OSError:
         return None
+
+
+def descriptors_of(path: Path) -> list[int]:
+    """Return the descriptors that this process has open for a file.
+
+    Use these instead of opening the file again, because closing a second descriptor would drop SQLite's POSIX locks.
+    """
+    target = os.path.realpath(path)
+    return [number for number in descriptors() or () if _refers_to(number, target)]
+
+
+def _refers_to(descriptor: int, target: str) -> bool:
+    try:
+        return os.readlink(f"/proc/self/fd/{descriptor}") == target  # noqa: PTH115 - runs for every open file
+    except OSError:
+        return False  # closed concurrently
 
 
 def resident_bytes() -> int:

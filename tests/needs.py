@@ -230,6 +230,14 @@ NEEDS = {
         _why_no_drives,
         "run the tests as root on a machine with loop devices",
     ),
+    "filesystems": Need(
+        "XFS, btrfs, overlayfs, mergerfs and exFAT",
+        lambda: (
+            programs("mkfs.xfs", "mkfs.btrfs", "mkfs.exfat", "mount.exfat-fuse", "mergerfs")()
+            or _why_no_drives()
+        ),
+        f"{GET} as root",
+    ),
     "machines": Need(
         "network partitions",
         _why_no_machines,

@@ -54,6 +54,11 @@ PACKAGES = {
     "redis-server": "redis-server",
     "mosquitto": "/usr/sbin/mosquitto",
     "slapd": "/usr/sbin/slapd",
+    "xfsprogs": "/sbin/mkfs.xfs",
+    "btrfs-progs": "/sbin/mkfs.btrfs",
+    "exfatprogs": "/usr/sbin/mkfs.exfat",
+    "exfat-fuse": "/sbin/mount.exfat-fuse",
+    "mergerfs": "mergerfs",
     "rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server",
 }
 """Debian packages, each with a program or file that shows whether it is installed."""

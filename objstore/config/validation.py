@@ -23,6 +23,7 @@ from objstore.config.ldap import ldap_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows, value_of
 from objstore.config.volumes import has_minio_data, volume_of
+from objstore.free_space import space_of
 from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
@@ -172,11 +173,10 @@ def _reserve(settings: Settings) -> Iterator[str]:
     reserve, sizes = settings.storage.reserve_bytes, []
     for path in settings.storage.dirs if reserve else ():
         try:
-            status = os.statvfs(_nearest_existing(path))
+            sizes.append(space_of(_nearest_existing(path)).total_bytes)
         except OSError:
             return  # Another rule reports it, or the drive is offline.
-        sizes.append(status.f_blocks * status.f_frsize)
-    if sizes and 0 < max(sizes) <= reserve:
+    if sizes and max(sizes) <= reserve:
         yield (
             f"reserve_bytes: {reserve} leaves no space for data, because the largest drive has {max(sizes)} bytes; "
             "lower it, or set 0 for the default"
@@ -234,7 +234,7 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
     existing = _nearest_existing(path)
     if existing.is_dir() and not os.access(existing, os.W_OK | os.X_OK):
         found = existing.stat()
-        is_read_only = os.statvfs(existing).f_flag & os.ST_RDONLY
+        is_read_only = space_of(existing).is_read_only
         cause = (
             "its filesystem is read-only. Mount a writable volume there"
             if is_read_only

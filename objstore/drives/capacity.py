@@ -12,6 +12,7 @@ from typing import Final, Protocol
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.drives.mounts import Mount, mount_of, read_mounts
+from objstore.free_space import UNKNOWN_BYTES
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import DriveId
@@ -60,7 +61,8 @@ async def _filesystem_bytes(data_dir: _Directory) -> int:
     with suppress(ObjstoreError, TimeoutError):
         if data_dir.drive is not None:
             async with asyncio.timeout(_TIMEOUT_S):
-                return (await data_dir.drive.usage()).total_bytes
+                size = (await data_dir.drive.usage()).total_bytes
+                return 0 if size == UNKNOWN_BYTES else size
     return 0
 
 

@@ -277,7 +277,8 @@ class DataDirectories:
         except DriveUnavailable as error:
             raise StartupError(
                 f"{data_dir.directory} cannot be used: {error}",
-                next_step=f"use an empty directory that user {user_name(os.geteuid())} can write to",
+                next_step=f"use an empty directory that user {user_name(os.geteuid())} can write to, on a filesystem "
+                "with fsync, file locks and free space (see its quota, or minfreespace of mergerfs)",
             ) from error
 
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:

@@ -32,12 +32,13 @@ from objstore.drives.file_owners import user_name
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
 from objstore.drives.newer_files import newer_file
 from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
+from objstore.free_space import space_of
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
-from objstore.sqlite.file import forget_cached, open_reader
+from objstore.sqlite.file import OBSTACLES, forget_cached, open_reader
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
@@ -78,6 +79,8 @@ class _Drive(NamedTuple):
     cause: str
     copy: ControlCopy | None
     newer: str = ""
+    unopened: str = ""
+    """Why its control store copy cannot be opened, unless that is missing or damaged."""
 
 
 def discover_directories(
@@ -103,6 +106,9 @@ def discover_directories(
     drives = {at: _inspect(at, is_shared=is_shared) for at in directories if at not in strays}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
     newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
+    unopened = {at: one._replace(cause=one.unopened) for at, one in drives.items() if one.unopened}
+    if remote is None and len(unopened) >= len(copies):  # Otherwise the other copies suffice.
+        drives |= unopened
     strays = copies_among(labels, {} if newest is None else newest.records) | strays
     drives |= {at: _Drive(None, cause, None) for at, cause in strays.items()}
     node = own or _local_node(drives, newest)
@@ -171,21 +177,22 @@ def _inspect(directory: Path, *, is_shared: bool) -> _Drive:
     if identity is None:
         return _Drive(None, "", None)
     try:
-        is_read_only = bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
+        is_read_only = space_of(directory).is_read_only
         forget_cached(directory / CONTROL_FILE_NAME)
-        copy = _copy_in(directory)
+        copy, unopened = _copy_in(directory)
     except OSError as error:
         return _Drive(identity, str(error), None)
     if is_overlaid(directory):
-        return _Drive(identity, "", copy)
+        return _Drive(identity, "", copy, unopened=unopened)
     if is_read_only:
         return _Drive(
             identity,
             "its filesystem is mounted read-only, possibly after a disk error",
             copy,
         )
-    can_write = os.access(directory, os.W_OK | os.X_OK)
-    return _Drive(identity, "" if can_write else _why_not_written(directory), copy)
+    if not os.access(directory, os.W_OK | os.X_OK):
+        return _Drive(identity, _why_not_written(directory), copy)
+    return _Drive(identity, "", copy, unopened=unopened)
 
 
 def _why_not_written(directory: Path) -> str:
@@ -196,16 +203,18 @@ def _why_not_written(directory: Path) -> str:
     return f"it belongs to user {user_name(owner)}, and user {user_name(user)} cannot write it"
 
 
-def _copy_in(directory: Path) -> ControlCopy | None:
-    """Read the control store copy in a directory. Return None if it is missing or unreadable."""
+def _copy_in(directory: Path) -> tuple[ControlCopy | None, str]:
+    """Read the control store copy in a directory. Without one, also return the cause, unless it is missing or damaged."""
     path = directory / CONTROL_FILE_NAME
     if not path.exists():
-        return None
+        return None, ""
     try:
         with closing(ControlReader(path)) as reader:
-            return _read_copy(reader)
-    except (ObjstoreError, apsw.Error, OSError, msgspec.DecodeError, ValueError):
-        return None
+            return _read_copy(reader), ""
+    except (*OBSTACLES, apsw.CantOpenError, apsw.ReadOnlyError, apsw.IOError, OSError) as error:
+        return None, f"{path.name} cannot be opened: {error}"
+    except (ObjstoreError, apsw.Error, msgspec.DecodeError, ValueError):
+        return None, ""
 
 
 async def read_remote_control(control: ControlStore) -> ControlCopy:
@@ -356,7 +365,7 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
     mark = read_mark(directory, identity.drive_id)
     if mark is not None:
         return identity.cluster_id, frozenset(mark[0].directories)
-    copy = _copy_in(directory)
+    copy, _ = _copy_in(directory)
     records = {} if copy is None else copy.records
     return identity.cluster_id, frozenset(record.path for record in records.values())
 

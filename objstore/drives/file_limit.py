@@ -1,22 +1,23 @@
 """The file descriptor budget of the process, which keeps connections from using up the descriptors that drives need.
 
-A drive that cannot open a file looks like a failing drive. So startup fails if connections and directories together need more
-descriptors than the process may have. The remaining descriptors are used to keep shard files open between reads.
+A drive that cannot open a file looks like a failing drive. So the default connection limit is lowered to what the process may
+open, and startup fails if a configured one does not fit. The remaining descriptors keep shard files open between reads.
 """
 
 from __future__ import annotations
 
 import resource
+from dataclasses import replace
 from typing import Final
 
 from objstore import machine
-from objstore.config.settings import Settings
+from objstore.config.settings import ListenSettings, Settings
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.posix_drive import DriveSettings
 
-__all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
+__all__ = ["connections_that_fit", "drive_settings", "fit_connections", "raise_file_limit"]
 
 FILES_BASE: Final = 64
 """File descriptors that a process needs in addition to those for its connections and data directories."""
@@ -46,6 +47,14 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
             f"{counted(directories, 'directory', 'directories')}, but this process may open only {granted} files",
             next_step="lower --max-connections or raise the limit (ulimit -n, LimitNOFILE=)",
         )
+
+
+def fit_connections(settings: Settings) -> Settings:
+    """Lower the default connection limit if it does not fit. A quarter of the descriptors stays for shard files and peers."""
+    fit, wanted = connections_that_fit(len(settings.storage.dirs)), settings.listen.connections_max
+    if not 0 < fit < wanted or wanted != ListenSettings().connections_max:
+        return settings
+    return replace(settings, listen=replace(settings.listen, connections_max=fit - fit // 4))
 
 
 def connections_that_fit(directories: int) -> int:

@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Awaitable, Callable, Sequence
 from enum import Enum
 from functools import partial
@@ -44,6 +43,7 @@ from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.labels import DriveLabel, misplacement, read_labels
+from objstore.free_space import space_of
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.metadata.replicas.trust import is_damage, is_failure
@@ -485,7 +485,7 @@ def _state(data_dir: DataDirectory) -> DriveState:
     has_files = all(_exists(directory / name) for name in data_dir.databases)
     if not (has_files or data_dir.replaces):
         return DriveState.NO_CATALOG
-    is_read_only = bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
+    is_read_only = space_of(directory).is_read_only
     return DriveState.READ_ONLY if is_read_only else DriveState.FINE
 
 

@@ -24,8 +24,9 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, verify_structure
 from objstore.model.names import DriveId, PartitionId
+from objstore.model.startup import StartupError
 from objstore.model.versioned import verified_payload
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.file import OBSTACLES, open_reader
 from objstore.sqlite.long_read import LongReadStopped, long_read
 
 __all__ = ["DatabaseCheck", "check_databases"]
@@ -75,6 +76,8 @@ def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) ->
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
             replicas, cause, is_finished = _read_catalog(path, layout)
+        except OBSTACLES as error:
+            raise StartupError(f"{path} cannot be checked: {error}") from error
         except READ_ERRORS as error:
             cause = str(error)
         else:
@@ -190,6 +193,8 @@ def _control_fault(path: Path) -> str:
             after = ""
             while items := reader.list("", after=after, limit=_BATCH):
                 after = items[-1].key
+    except OBSTACLES as error:
+        raise StartupError(f"{path} cannot be checked: {error}") from error
     except READ_ERRORS as error:
         return printable(str(error))
     return ""

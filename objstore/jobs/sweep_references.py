@@ -22,6 +22,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.free_space import space_of
 from objstore.jobs.sweep_plan import HashSet, Share, name_hash
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
@@ -233,7 +234,6 @@ def _write_at(path: Path, offset: int, data: bytes | bytearray) -> None:
 
 def _free_bytes(folder: Path) -> int:
     try:
-        status = os.statvfs(folder)
+        return space_of(folder).free_bytes
     except OSError:
         return 0
-    return status.f_bavail * status.f_frsize

@@ -62,6 +62,7 @@ from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
+from objstore.storage.volume_probe import volume_notices
 from objstore.tasks import background
 
 if TYPE_CHECKING:
@@ -416,6 +417,8 @@ def _notices(
         for directory, cause in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
+    for directory in settings.storage.dirs:
+        yield from (f"Filesystem    {directory} {lack}" for lack in volume_notices(directory))
     for drive in backend.inventory.counted(is_local=True):
         if drive.cause:
             yield f"OFFLINE       {drive.path}: {drive.cause}"

@@ -39,7 +39,7 @@ from objstore.config.oidc import role_notices
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
-from objstore.drives.file_limit import raise_file_limit
+from objstore.drives.file_limit import fit_connections, raise_file_limit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
@@ -56,7 +56,7 @@ from objstore.server.http.tls import expiry_notice, expiry_s, load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.memory_plan import plan_memory
-from objstore.server.process.resource_limits import require_threads
+from objstore.server.process.resource_limits import limit_notices, require_threads
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
@@ -127,15 +127,23 @@ def run(
     begun_s = time.monotonic() if started_s is None else started_s
     if machine.LACKING:
         _log.info("machine_lacks", what=", ".join(machine.LACKING))
+    limits, fitted = [*limit_notices()], fit_connections(settings)
+    if fitted is not settings:
+        settings, most = fitted, fitted.listen.connections_max
+        limits.append(
+            f"Connections   at most {most}, to fit the limit on open files (ulimit -n, LimitNOFILE=)"
+        )
     raise_file_limit(settings.listen.connections_max, len(settings.storage.dirs))
-    require_threads(len(settings.storage.dirs))
     keep_freed_memory()
+    require_threads(len(settings.storage.dirs))
     count = choose_process_count(settings)
     with (
         _with_directories(replace(settings, workers=count.processes)) as complete,
         asyncio.Runner(loop_factory=new_event_loop) as runner,
     ):
-        return runner.run(_serve(complete, count, open_node, announce=announce, begun_s=begun_s))
+        return runner.run(
+            _serve(complete, count, open_node, limits=limits, announce=announce, begun_s=begun_s)
+        )
 
 
 async def _serve(
@@ -143,6 +151,7 @@ async def _serve(
     count: ProcessCount,
     open_node: OpenNode,
     *,
+    limits: Sequence[str],
     announce: Callable[[str], None],
     begun_s: float,
 ) -> int:
@@ -170,7 +179,7 @@ async def _serve(
 
     async def finish_start(node: ServedNode) -> None:
         notices = [
-            *(*node.notices, *count.notices(), *console.notices),
+            *(*node.notices, *count.notices(), *limits, *console.notices),
             *role_notices(settings.access.oidc_providers),
             *_see_certificate(tls, node.metrics),
         ]

@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 import apsw
 
 from objstore import machine
+from objstore.free_space import space_of
 from objstore.model.limits import KIB, MIB
 
 __all__ = ["BALLAST_BYTES", "SUFFIX", "BallastFile", "open_with_ballast"]
@@ -52,10 +53,10 @@ class BallastFile:
         try:
             path = f"{database}{SUFFIX}"
             self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            drive, file = os.fstatvfs(self._file), os.fstat(self._file)
+            drive, file = space_of(self._file), os.fstat(self._file)
         except OSError:
             return
-        self._size_bytes_max = drive.f_blocks * drive.f_frsize // SMALL_DRIVE_SHARE
+        self._size_bytes_max = drive.total_bytes // SMALL_DRIVE_SHARE
         self._size_bytes = min(size_bytes, self._size_bytes_max)
         self._step_bytes = max(STEP_BYTES_MIN, self._size_bytes // STEPS)
         self._held_bytes = min(file.st_size, file.st_blocks * 512)
@@ -114,8 +115,7 @@ class BallastFile:
 
     def _allocate(self, size_bytes: int) -> None:
         try:
-            status = os.fstatvfs(self._file)
-            if status.f_bavail * status.f_frsize >= 2 * size_bytes:
+            if space_of(self._file).free_bytes >= 2 * size_bytes:
                 if not machine.reserve(self._file, size_bytes):
                     os.pwrite(self._file, bytes(size_bytes), 0)
                 self._held_bytes = max(self._held_bytes, size_bytes)

@@ -12,6 +12,7 @@ Rules (each one prevents a known way to lose data with SQLite)
     * `busy_timeout` is 0 on the writer: a second writer is a bug and must not be waited for.
     * The WAL index is shared memory, and its blocks are allocated before use. SQLite writes only one byte per 4 KiB of it, so on
       a full filesystem with smaller blocks the next page write would kill the process (SIGBUS).
+      Where that does not help, or the file cannot be mapped, the index is in `/dev/shm` (`wal_index`).
     * A server leaves the WAL and its index in place when it stops. The next start then needs no free inodes.
 """
 
@@ -20,7 +21,9 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Final
@@ -28,11 +31,20 @@ from typing import Final
 import apsw
 
 from objstore import machine
+from objstore.free_space import NO_ROOM, note_exhausted, space_of
+from objstore.machine import descriptors_of, sync_directory
 from objstore.model.errors import InvariantError, UnknownFormat
 from objstore.sqlite.overlay import is_overlaid, overlaid, vfs_of
+from objstore.sqlite.wal_index import (
+    IndexUnavailableError,
+    index_of,
+    memory_index,
+    needs_memory_index,
+)
 
 __all__ = [
     "NO_SPACE",
+    "OBSTACLES",
     "FullErrorTranslator",
     "check_library",
     "close_writer",
@@ -56,6 +68,8 @@ STATEMENT_CACHE_SIZE: Final = 256
 It is large because a statement that handles several rows has different SQL text for each number of rows.
 """
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+OBSTACLES: Final = (apsw.FullError, apsw.BusyError, apsw.NoMemError, IndexUnavailableError)
+"""The errors that keep a database from opening, but say nothing about the file or its drive."""
 _SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """SQLite's `busy_timeout` for read connections, in ms. A reader waits only while the WAL is being recovered or initialized."""
@@ -86,7 +100,9 @@ def open_writer(
     inode for the WAL and its index.
     """
     check_library()
-    if not _has_space(path):
+    vfs = vfs or vfs_of(path)
+    in_memory = not vfs and needs_memory_index(path)
+    if not (in_memory or _has_space(path)):
         raise apsw.FullError("not enough free space to open a database")
     if not _has_inodes(path):
         raise apsw.FullError("not enough free inodes to open a database (see `df -i`)")
@@ -94,19 +110,47 @@ def open_writer(
     is_new = _make_private(path)
     forget_cached(path)
     _OPENED.add(path)
-    connection = apsw.Connection(
-        str(path), flags=flags, vfs=vfs or vfs_of(path), statementcachesize=STATEMENT_CACHE_SIZE
-    )
-    try:
-        with FullErrorTranslator(connection):
+
+    def connect() -> apsw.Connection:
+        connection = apsw.Connection(
+            str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENT_CACHE_SIZE
+        )
+        with _opening(connection):
             _prepare(connection, path, application_id=application_id, cache_kib=cache_kib)
             _allocate_index(path)
-    except (apsw.FullError, UnknownFormat):
-        connection.close()
-        raise
+        return connection
+
+    connection = _with_index(path, connect, in_memory=in_memory, starts_wal=True)
     if is_new:
         sync_directory(path.parent)
     return connection
+
+
+def _with_index(
+    path: Path, connect: Callable[[], apsw.Connection], *, in_memory: bool, starts_wal: bool = False
+) -> apsw.Connection:
+    """Connect with the WAL index beside the database, or in memory if that is requested or the file cannot be mapped."""
+    if not in_memory:
+        try:
+            return connect()
+        except apsw.IOError as error:
+            is_unmapped = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMMAP
+            if not is_unmapped or vfs_of(path) or "/proc" in machine.LACKING:
+                raise
+    with memory_index(path, starts_wal=starts_wal):
+        return connect()
+
+
+@contextmanager
+def _opening(connection: apsw.Connection) -> Iterator[None]:
+    """Set up a connection, and make it open the WAL index. After an error, it is closed."""
+    try:
+        with FullErrorTranslator(connection):
+            yield
+            connection.pragma("user_version")
+    except BaseException:
+        connection.close()
+        raise
 
 
 def close_writer(connection: apsw.Connection) -> None:
@@ -199,28 +243,36 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     """
     check_library()
     path = overlaid(path)
-    has_inodes = _has_inodes(path)
-    is_shared = Path(f"{path}-shm").exists() or (has_inodes and _has_space(path))
     _OPENED.add(path)
-    if has_inodes or Path(f"{path}-wal").exists():
+    connect = partial(_connect_reader, path, cache_kib)
+    in_memory = not vfs_of(path) and needs_memory_index(path)
+    if in_memory or Path(f"{path}-shm").exists() or (_has_inodes(path) and _has_space(path)):
+        with suppress(apsw.FullError):
+            return _with_index(path, partial(connect, "NORMAL"), in_memory=in_memory)
+    return connect("EXCLUSIVE")
+
+
+def _connect_reader(path: Path, cache_kib: int, locking_mode: str) -> apsw.Connection:
+    if _has_inodes(path) or Path(f"{path}-wal").exists():
         connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs_of(path))
     else:
         flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
         uri = f"{path.absolute().as_uri()}?immutable=1"
         connection = apsw.Connection(uri, flags=flags, vfs=vfs_of(path))
     _stabilize_plans(connection)
-    _set(
-        connection,
-        locking_mode="NORMAL" if is_shared else "EXCLUSIVE",
-        busy_timeout=READER_BUSY_MS,
-        query_only="ON",
-        wal_autocheckpoint=0,
-        mmap_size=0,
-        cache_size=-cache_kib,
-        temp_store="MEMORY",
-    )
     # Readers must not checkpoint. A reader can be the last to close the file if the main process was killed.
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    with _opening(connection):
+        _set(
+            connection,
+            locking_mode=locking_mode,
+            busy_timeout=READER_BUSY_MS,
+            query_only="ON",
+            wal_autocheckpoint=0,
+            mmap_size=0,
+            cache_size=-cache_kib,
+            temp_store="MEMORY",
+        )
     return connection
 
 
@@ -242,14 +294,17 @@ class FullErrorTranslator:
         error: BaseException | None,
         _trace: TracebackType | None,
     ) -> None:
-        if isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_out_of_space(error):
+        if isinstance(error, apsw.FullError):
+            note_exhausted(Path(self._connection.filename).parent)
+        elif isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_out_of_space(error):
+            note_exhausted(Path(self._connection.filename).parent)
             raise apsw.FullError(f"not enough free space: {error}") from error
 
     def _is_out_of_space(self, error: apsw.Error) -> bool:
         kind = getattr(error, "extendedresult", 0)
         if kind in _SYNC_ERRORS:
             return False  # a failed sync may have lost earlier writes, so recovery must run
-        return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_SPACE
+        return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
 
 
 def _has_space(path: Path) -> bool:
@@ -258,8 +313,7 @@ def _has_space(path: Path) -> bool:
     Space that an existing index already occupies counts as available, because SQLite reuses it.
     """
     try:
-        status = os.statvfs(path.parent)
-        free_bytes = status.f_bavail * status.f_frsize
+        free_bytes = space_of(path.parent).free_bytes
         with suppress(FileNotFoundError):
             free_bytes += Path(f"{path}-shm").stat().st_blocks * 512
     except OSError:
@@ -271,37 +325,18 @@ def _has_inodes(path: Path) -> bool:
     """Return whether the filesystem has enough free inodes to create a database's WAL and WAL index. True if both exist."""
     try:
         missing = sum(not Path(f"{path}{end}").exists() for end in ("-wal", "-shm"))
-        if not missing:
-            return True
-        status = os.statvfs(path.parent)
+        return not missing or space_of(path.parent).has_inodes(missing)
     except OSError:
         return True  # opening the file will report the error
-    return not status.f_files or status.f_favail >= missing
-
-
-def descriptors_of(path: Path) -> list[int]:
-    """Return the descriptors that this process has open for a file.
-
-    Use these instead of opening the file again, because closing a second descriptor would drop SQLite's POSIX locks.
-    """
-    target = os.path.realpath(path)
-    return [number for number in machine.descriptors() or () if _refers_to(number, target)]
 
 
 def _may_be_open(path: Path) -> bool:
     return path in _OPENED if machine.descriptors() is None else bool(descriptors_of(path))
 
 
-def _refers_to(descriptor: int, target: str) -> bool:
-    try:
-        return os.readlink(f"/proc/self/fd/{descriptor}") == target  # noqa: PTH115 - runs for every open file
-    except OSError:
-        return False  # closed concurrently
-
-
 def _allocate_index(path: Path) -> None:
     """Preallocate the WAL index (`-shm` file) if this process has it open, so that a full drive cannot cause SIGBUS."""
-    for descriptor in descriptors_of(Path(f"{path}-shm"))[:1]:
+    for descriptor in descriptors_of(index_of(path))[:1]:
         _allocate(descriptor)
 
 
@@ -326,12 +361,3 @@ def _set(connection: apsw.Connection, **settings: int | str) -> None:
     """Set each pragma in its own statement, because a multi-statement string would stop at the first one that returns a row."""
     for name, value in settings.items():
         connection.execute(f"PRAGMA {name}={value}").fetchall()
-
-
-def sync_directory(directory: Path) -> None:
-    """Fsync a directory, which makes the names of new files in it durable."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

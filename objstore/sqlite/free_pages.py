@@ -29,6 +29,7 @@ import apsw
 from objstore import machine
 from objstore.model.limits import MIB
 from objstore.sqlite.file import descriptors_of
+from objstore.sqlite.wal_index import IN_MEMORY
 
 __all__ = ["FreePages", "free_leaves"]
 
@@ -75,7 +76,9 @@ class FreePages:
         self._page_bytes: int = connection.pragma("page_size")
         descriptors = descriptors_of(path)
         # Reuse SQLite's descriptor: closing a second one would drop SQLite's locks.
-        self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
+        # An index in memory leaves further ones, which SQLite keeps as long as this connection.
+        is_usable = len(descriptors) == 1 or path.absolute().parent in IN_MEMORY
+        self._descriptor = descriptors[0] if descriptors and is_usable else -1
         self._next: _Trunk | None = None
         """The trunk page at which the scan continues."""
         self._unreleased_bytes = 0

@@ -16,6 +16,8 @@ from typing import Any, Final
 
 import apsw
 
+from objstore.free_space import NO_ROOM, space_of
+
 __all__ = ["is_overlaid", "overlaid", "overlay", "vfs_of"]
 
 _PAGE_BYTES: Final = 4096
@@ -40,14 +42,14 @@ def overlay(directory: Path, folder: Path) -> Iterator[None]:
                     shutil.copyfile(f"{path}{end}", f"{view}{end}")
             size_bytes = path.stat().st_size
         except OSError as error:
-            if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
+            if error.errno in NO_ROOM:
                 raise
             view.mkdir()  # It fails to open like the original, instead of looking new.
             continue
         view.touch()
         os.truncate(view, size_bytes)
         views[str(view)] = path, set[int]()
-    if shutil.disk_usage(folder).free < _FREE_BYTES_MIN:  # A failed write would look like damage.
+    if space_of(folder).free_bytes < _FREE_BYTES_MIN:  # A failed write would look like damage.
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
     _VIEWS.update(views)
     _FOLDERS[directory.absolute()] = folder

@@ -10,6 +10,7 @@ from objstore.model.limits import KIB
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
 from objstore.storage.layout import TMP_NAME
+from objstore.storage.publish import give_name
 from objstore.storage.system import System
 
 __all__ = ["NO_DIRECT_IO", "NewFiles"]
@@ -29,18 +30,18 @@ class NewFiles:
     def __init__(self, directory: Path, system: System) -> None:
         self._root = directory
         self._system = system
-        self._uses_unnamed_files = True
+        self.uses_unnamed_files = True
         self._writes_directly = True
 
     def open(self, parent: Path, path: Path) -> tuple[Path | None, int]:
         """Create the file that will become `path`. Return its temporary path, if it has one, and its descriptor."""
-        if self._uses_unnamed_files:
+        if self.uses_unnamed_files:
             try:
                 return None, self._system.open_unnamed(parent)
             except OSError as error:
                 if error.errno not in _NO_UNNAMED_FILES or not parent.is_dir():
                     raise
-                self._uses_unnamed_files = False
+                self.uses_unnamed_files = False
         temporary = self._root / TMP_NAME / path.name
         temporary.unlink(missing_ok=True)
         return temporary, self._system.open_named(temporary)
@@ -77,7 +78,7 @@ class NewFiles:
         if temporary is None:
             self._system.link_unnamed(fd, path)
         else:
-            self._system.link(temporary, path)
+            give_name(temporary, path, self._system)
 
 
 def _suits_direct_io(payload: Buffer) -> bool:

@@ -36,6 +36,7 @@ from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
 from objstore.storage.trash_lock import lock_for_purge
+from objstore.storage.volume_probe import NO_LOCKS, probe_volume
 from objstore.threads import ThreadCall, Threads
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
@@ -123,6 +124,7 @@ class PosixDrive:
             complete_drive(directory, system)
             shards = _shards_of(directory, identity, settings, system)
             shards.empty_work_directory()
+            probe_volume(directory)
         except BaseException:
             os.close(lock_fd)
             raise
@@ -396,7 +398,7 @@ def _lock(directory: Path, kind: int) -> int:
         else:
             return fd
     raise DriveUnavailable(
-        "the drive's filesystem does not support file locks, which prevent two servers from using one directory",
+        NO_LOCKS,
         drive=str(directory),
         reason=reason,
     )

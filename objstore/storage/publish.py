@@ -9,21 +9,20 @@ Concurrent writers of one path are not supported; callers have a single writer.
 
 from __future__ import annotations
 
+import errno
 import os
+from contextlib import suppress
 from pathlib import Path
 
-from objstore.storage.system import SYSTEM, System
+from objstore import machine
+from objstore.storage.system import NO_LINKS, SYSTEM, System
 
-__all__ = ["create_directory", "create_file", "replace_file", "sync_directory"]
+__all__ = ["create_directory", "create_file", "give_name", "replace_file", "sync_directory"]
 
 
 def sync_directory(directory: Path, system: System = SYSTEM) -> None:
     """Fsync a directory, which makes its entries durable."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        system.sync(fd)
-    finally:
-        os.close(fd)
+    machine.sync_directory(directory, system.sync)
 
 
 def replace_file(path: Path, data: bytes, system: System = SYSTEM) -> None:
@@ -37,10 +36,23 @@ def create_file(path: Path, data: bytes, system: System = SYSTEM) -> None:
     """Atomically and durably create a file. Raises `FileExistsError` if it exists."""
     temporary = _write_temporary(path, data, system)
     try:
-        system.link(temporary, path)
+        give_name(temporary, path, system)
     finally:
-        system.unlink(temporary)
+        with suppress(FileNotFoundError):
+            system.unlink(temporary)
     sync_directory(path.parent, system)
+
+
+def give_name(temporary: Path, path: Path, system: System) -> None:
+    """Link a complete file under its final name, or rename it if that is unsupported. Raises `FileExistsError`."""
+    try:
+        system.link(temporary, path)
+    except OSError as error:
+        if error.errno not in NO_LINKS:
+            raise
+        if os.path.lexists(path):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from error
+        system.rename(temporary, path)
 
 
 def create_directory(path: Path, system: System = SYSTEM) -> None:
@@ -58,6 +70,12 @@ def _write_temporary(path: Path, data: bytes, system: System) -> Path:
     try:
         system.write(fd, (data,))
         system.sync(fd)
+    except OSError as error:
+        if error.errno not in machine.UNSUPPORTED:
+            raise
+        raise OSError(
+            error.errno, "the filesystem does not support fsync, without which no write is durable"
+        ) from error
     finally:
         system.close(fd)
     return temporary

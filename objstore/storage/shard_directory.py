@@ -32,6 +32,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.free_space import NO_ROOM
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
@@ -42,7 +43,7 @@ from objstore.model.errors import (
     UnknownFormat,
 )
 from objstore.model.instant import Instant
-from objstore.model.limits import GIB, MIB
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import DriveUsage, NamePage, ShardLink
@@ -56,7 +57,6 @@ from objstore.storage.format import (
     encode_prefix,
     parse_name,
 )
-from objstore.storage.headroom import full_error, usage_of
 from objstore.storage.layout import (
     IDENTITY_NAME,
     QUARANTINE_NAME,
@@ -74,14 +74,14 @@ from objstore.storage.open_shards import (
 )
 from objstore.storage.publish import sync_directory
 from objstore.storage.read_history import ReadHistory
-from objstore.storage.system import FAILURES, System
+from objstore.storage.space_guard import SpaceGuard
+from objstore.storage.system import FAILURES, NO_LINKS, System
 from objstore.storage.trash import Trash, trash_paths
 
 __all__ = ["ShardDirectory"]
 
-_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
-_NOT_LINKABLE: Final = (errno.ENOENT, errno.EMLINK, errno.EXDEV, errno.EPERM, errno.EOPNOTSUPP)
+_NOT_LINKABLE: Final = (errno.ENOENT, *NO_LINKS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
 """The size of the largest page cache read that runs directly on the event loop. Larger reads run on a drive thread.
@@ -90,13 +90,7 @@ At this size, verifying and copying the data takes 150 µs, which is comparable 
 """
 _IDENTITY_CHECK_S: Final = 0.1
 """The minimum interval, in seconds, at which shard reads verify that the drive's identity file is unchanged."""
-_AMPLE_BYTES: Final = 8 * GIB
-_AMPLE_FILES: Final = 100_000
-_AMPLE_S: Final = 0.1
-"""How long, in seconds, shard writes skip further free-space checks after one check has found plenty of space and inodes."""
 _SETTLED_S: Final = 1.0
-_MARGIN_BYTES: Final = 16 * MIB
-"""The space above the reserve that writes keep free at the expense of the trash, for the catalog and for concurrent writes."""
 
 
 class ShardDirectory:
@@ -113,7 +107,6 @@ class ShardDirectory:
     ) -> None:
         self._root = directory
         self._drive_id = drive_id
-        self._reserve_bytes = reserve_bytes
         self._system = system
         self._identity_path = directory / IDENTITY_NAME
         self._shards = directory / SHARDS_NAME
@@ -127,7 +120,7 @@ class ShardDirectory:
         self._origins = self.trash.origins
         self._listings = Listings()
         self._identity_valid_until_s = 0.0
-        self._ample_until_s = 0.0
+        self._space = SpaceGuard(directory, drive_id, reserve_bytes, self.trash)
         self._fan_out: dict[str, Path] = {}
         self._has_nowait_reads = True
         self._failure = ""
@@ -167,7 +160,7 @@ class ShardDirectory:
     def usage(self) -> DriveUsage:
         self.check_in_service()
         try:
-            usage = usage_of(self._root, self._reserve_bytes)
+            usage = self._space.usage()
         except OSError as error:
             raise self._translated(error) from error
         return msgspec.structs.replace(usage, errors_count=self._errors_count)
@@ -177,12 +170,13 @@ class ShardDirectory:
             self._check_space(sum(len(shard.payload) + PREFIX_BYTES for shard in new))
         else:
             self.check_in_service()
+        write = partial(self._write, shards)
         try:
-            self._write(shards)
+            self._space.run(write, sum(len(shard.payload) for shard in shards))
         except FileNotFoundError:
             self._restore_folders()
             try:
-                self._write(shards)
+                write()
             except FileNotFoundError as error:
                 raise self._translated(error) from error
 
@@ -395,24 +389,11 @@ class ShardDirectory:
         return self._directory(shard_id) / shard_id.name
 
     def _check_space(self, size_bytes: int) -> None:
-        """Free as much of the trash as a write needs. Raise `StorageFull` if it would still cut into the drive's reserve."""
-        now_s = monotonic()
-        if now_s < self._ample_until_s:
-            self.check_in_service()
-            return
-        usage = self.usage()
-        has_files = not usage.total_files or usage.free_files > usage.reserve_files + _AMPLE_FILES
-        if has_files and usage.takes_bytes(size_bytes + _AMPLE_BYTES):
-            self._ample_until_s = now_s + _AMPLE_S
-        wanted_bytes = size_bytes + min(_MARGIN_BYTES, usage.reserve_bytes)
-        if not usage.takes(wanted_bytes):
-            try:
-                self.trash.free(lambda: self.usage().takes(wanted_bytes))
-            except OSError as error:
-                raise self._translated(error) from error
-            usage = self.usage()
-        if not usage.takes(size_bytes):
-            raise full_error(usage, size_bytes, self._drive_id, self._root)
+        self.check_in_service()
+        try:
+            self._space.require(size_bytes)
+        except OSError as error:
+            raise self._translated(error) from error
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
         """Give a shard its name, as a link to an identical file or else as a new file, and return its path.
@@ -448,10 +429,16 @@ class ShardDirectory:
             self._new_files.fill(fd, prefix, shard.payload)
             self._sync(fd)
             return self._name(partial(self._new_files.link, fd, temporary), shard, path)
+        except OSError as error:
+            if temporary is not None or error.errno not in NO_LINKS:
+                raise
+            self._new_files.uses_unnamed_files = False
+            return self._create(shard, prefix, path)
         finally:
             self._system.close(fd)
             if temporary is not None:
-                self._system.unlink(temporary)
+                with suppress(FileNotFoundError):  # It was renamed.
+                    self._system.unlink(temporary)
 
     def _name(self, link: Callable[[Path], None], shard: NewShard, path: Path) -> bool:
         """Link a shard file under its final name. Return False if an identical shard already has that name.
@@ -495,7 +482,7 @@ class ShardDirectory:
         try:
             self._system.sync(fd)
         except OSError as error:
-            if error.errno in _FULL:
+            if error.errno in NO_ROOM:
                 raise
             self._retire(error)
 
@@ -582,7 +569,7 @@ class ShardDirectory:
         return error
 
     def _translated(self, error: OSError) -> ObjstoreError:
-        if error.errno in _FULL:
+        if error.errno in NO_ROOM:
             return StorageFull("drive is full", drive=self._drive_id, reason=error.strerror or "")
         try:
             self.check_in_service()

@@ -9,19 +9,21 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import mkstemp
 from typing import Final
 
 from objstore import machine
 from objstore.storage.format import Buffer
 
-__all__ = ["FAILURES", "SYSTEM", "System"]
+__all__ = ["FAILURES", "NO_LINKS", "SYSTEM", "System"]
 
 FAILURES: Final = (errno.EROFS, errno.EIO, getattr(errno, "EUCLEAN", errno.EIO))
 """The `errno` values which show that a filesystem has failed: it has become read-only, has I/O errors or is corrupt."""
 
-_NO_LINKS: Final = (errno.EPERM, errno.EOPNOTSUPP)
+NO_LINKS: Final = (errno.EPERM, errno.EACCES, errno.EMLINK, errno.EXDEV, *machine.UNSUPPORTED)
 """The `errno` values with which `link` fails on filesystems that lack hard links, such as exFAT and many network shares."""
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
@@ -95,16 +97,25 @@ class System:
 
     def link(self, source: Path, path: Path) -> None:
         """Create a hard link. Raises `FileExistsError` instead of replacing a file."""
-        try:
-            os.link(source, path)
-        except OSError as error:
-            if error.errno in _NO_LINKS:
-                text = "this filesystem does not support hard links; use ext4, XFS or btrfs"
-                raise OSError(error.errno, text) from error
-            raise
+        os.link(source, path)
 
     def rename(self, source: Path, path: Path) -> None:
-        os.rename(source, path)  # noqa: PTH104 -- one call, no Path object for its result
+        """Rename a file or a folder. Between two disks of a union filesystem, a file is copied durably and then removed."""
+        try:
+            os.rename(source, path)  # noqa: PTH104 -- one call, no Path object for its result
+        except OSError as error:
+            if error.errno != errno.EXDEV or source.is_dir():
+                raise
+            fd, copy = mkstemp(dir=path.parent, prefix=".", suffix=".tmp")
+            try:
+                shutil.copyfile(source, copy)
+                self.sync(fd)
+                Path(copy).rename(path)
+            finally:
+                os.close(fd)
+                Path(copy).unlink(missing_ok=True)
+            machine.sync_directory(path.parent, self.sync)
+            self.unlink(source)
 
     def unlink(self, path: Path) -> None:
         os.unlink(path)  # noqa: PTH108 -- consistent with `rename`

@@ -64,6 +64,8 @@ class Trash:
         """The index must not keep a file whose last name the trash removes."""
         self._undated_limit: Instant | None = None
         """The time limit of the last purge that examined many undated files."""
+        self.freed_bytes = 0
+        """The space that this process has freed. Concurrent removals can be missed."""
         self._freeing = Lock()
         self._oldest: Iterator[int | None] | None = None
         """The position of `free`. Starting over for each write would reread the emptied part of a large folder."""
@@ -152,7 +154,7 @@ class Trash:
                     continue
                 if error.errno in _FULL:  # Even a new name needs space, so the files must go now.
                     self.free(lambda: False)
-                elif error.errno != errno.ENOENT:
+                elif error.errno not in {errno.ENOENT, errno.EXDEV}:
                     raise
             return
 
@@ -195,7 +197,9 @@ class Trash:
         except FileNotFoundError:
             return None
         self._on_removed(path.name)
-        return status.st_size if status.st_nlink == 1 else self.origins.release(path.name)
+        size_bytes = status.st_size if status.st_nlink == 1 else self.origins.release(path.name)
+        self.freed_bytes += size_bytes
+        return size_bytes
 
 
 def _folder_times(dated: Path) -> list[int]:

@@ -6,12 +6,14 @@ on a full drive, and is created again when there is space. All operations block.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Final
 
+from objstore import machine
 from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
+from objstore.free_space import NO_ROOM, space_of
 from objstore.sqlite.ballast import SUFFIX, BallastFile
 
 __all__ = ["hold_ballast", "release_ballast_if_full"]
@@ -23,7 +25,7 @@ FILES_COUNT: Final = 8
 def hold_ballast(directory: Path) -> None:
     """Create the ballast files, which reserve disk space and inodes for etcd, to the extent that the drive has free space."""
     with suppress(OSError):
-        if _has_inodes(os.statvfs(directory), 2 * FILES_COUNT):
+        if space_of(directory).has_inodes(2 * FILES_COUNT):
             for number in range(FILES_COUNT):
                 # One file has the space. The others are empty.
                 Path(f"{directory}/{number}{SUFFIX}").touch(0o600)
@@ -32,12 +34,18 @@ def hold_ballast(directory: Path) -> None:
 
 def release_ballast_if_full(directory: Path) -> None:
     with suppress(OSError):
-        status = os.statvfs(directory)
-        has_space = status.f_bavail * status.f_frsize >= FREE_BYTES_MIN
-        if not (has_space and _has_inodes(status, FILES_COUNT)):
-            for path in directory.glob(f"*{SUFFIX}"):
+        if (paths := [*directory.glob(f"*{SUFFIX}")]) and not _has_room(directory):
+            for path in paths:
                 path.unlink()
 
 
-def _has_inodes(status: os.statvfs_result, count: int) -> bool:
-    return not status.f_files or status.f_favail >= count
+def _has_room(directory: Path) -> bool:
+    space = space_of(directory)
+    if space.free_bytes < FREE_BYTES_MIN or not space.has_inodes(FILES_COUNT):
+        return False
+    try:
+        with TemporaryFile(dir=directory) as file:  # The figures can omit a quota.
+            machine.reserve(file.fileno(), FREE_BYTES_MIN)
+    except OSError as error:
+        return error.errno not in NO_ROOM
+    return True

@@ -7,7 +7,8 @@ explains that.
 
 from __future__ import annotations
 
-import shutil
+import errno
+import mmap
 import socket
 import tempfile
 from collections import deque
@@ -17,6 +18,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.free_space import space_of
 from objstore.model.limits import MIB
 
 __all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
@@ -122,10 +124,13 @@ def host_problem(directory: Path, host: str, ports: Iterable[int]) -> str:
         except OSError as error:
             return f"port {port} cannot be used: {error.strerror}"
     try:
-        if shutil.disk_usage(directory).free < FREE_BYTES_MIN:
+        if space_of(directory).free_bytes < FREE_BYTES_MIN:
             return f"{directory} has less than {FREE_BYTES_MIN // MIB} MiB free"
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             file.write(b"\0")
+            mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
     except OSError as error:
+        if error.errno == errno.ENODEV:
+            return f"etcd needs shared memory maps (mmap) in {directory}: remove direct_io, or set cache.files=partial"
         return f"{directory} cannot be written: {error.strerror}"
     return ""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -17,6 +16,7 @@ import structlog
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.membership import quorum_read, step_down
 from objstore.cluster.etcd.messages import AlarmsReply, DeleteReply, StatusReply
+from objstore.free_space import space_of
 from objstore.model.errors import HistoryForgotten
 from objstore.model.limits import MIB
 
@@ -76,8 +76,8 @@ class Maintenance:
 
     async def _defragment(self, status: StatusReply, *, is_full: bool) -> None:
         """Rewrite the database, unless the drive has no room for a second file: etcd would exit."""
-        usage = await asyncio.to_thread(shutil.disk_usage, self._directory)
-        if usage.free < 2 * status.used_bytes:
+        usage = await asyncio.to_thread(space_of, self._directory)
+        if usage.free_bytes < 2 * status.used_bytes:
             return
         if not is_full:
             await step_down(self._client)

@@ -174,7 +174,7 @@ class StorageSettings:
     reserve_bytes: int = per_node(
         Kind.BYTES,
         "Free space to keep on each drive. Below it, writes are rejected and deletes still work. 0 selects 2% of the "
-        "filesystem, at least 1 GiB and at most 10%.",
+        "filesystem, from 1 to 20 GiB, but at most 10%.",
         default=0,
         danger="If the reserve is too small, the catalog can run out of space, and then deletes fail too.",
     )

@@ -7,7 +7,6 @@ record changes. The server then finds a store that has outgrown its scheme, and 
 from __future__ import annotations
 
 import os
-import shutil
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -19,6 +18,7 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.rings import DATA_RINGS
+from objstore.free_space import space_of
 from objstore.integrity.backup.cluster_control import write_control
 from objstore.integrity.backup.manifest import SavedDrive
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
@@ -57,7 +57,7 @@ def spread_over(source: Path, places: Mapping[SavedDrive, Path]) -> Callable[[Sh
     paths = {drive.drive_id: directory for drive, directory in places.items()}
     sharing = Counter(directory.stat().st_dev for directory in paths.values())
     free_bytes = {
-        drive: max(1, shutil.disk_usage(directory).free // sharing[directory.stat().st_dev])
+        drive: max(1, space_of(directory).free_bytes // sharing[directory.stat().st_dev])
         for drive, directory in paths.items()
     }
     records = [DriveRecord(drive, str(directory.absolute())) for drive, directory in paths.items()]

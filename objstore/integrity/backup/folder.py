@@ -33,6 +33,7 @@ from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.storage.layout import is_own_name
 from objstore.storage.publish import sync_directory
+from objstore.storage.trash_lock import lock_folder
 
 __all__ = [
     "KEY_LOST",
@@ -133,15 +134,11 @@ def backup_errors(to: Path) -> Iterator[None]:
 
 @contextmanager
 def _locked(to: Path) -> Iterator[None]:
-    """Lock the folder against concurrent backups."""
-    descriptor = os.open(to, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    """Lock the folder against concurrent backups, if its filesystem can lock a directory."""
+    with lock_folder(to, fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free:
+        if not is_free:
+            raise StartupError(f"another backup to {to} is in progress")
         yield
-    except BlockingIOError as error:
-        raise StartupError(f"another backup to {to} is in progress") from error
-    finally:
-        os.close(descriptor)
 
 
 def _free_name(to: Path, made_s: int) -> Path:

@@ -12,6 +12,7 @@ import apsw
 from objstore.model.errors import UnknownFormat
 from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.format import FileFormat, migrate
+from objstore.sqlite.wal_index import index_of
 
 __all__ = [
     "BASE_FORMAT",
@@ -104,5 +105,5 @@ def identity_of(path: Path) -> FileIdentity:
     A caller compares them with earlier values to detect that the open files were deleted or replaced, for example when a
     directory was wiped. The WAL is included because a database without its WAL looks like an older state.
     """
-    names = (f"{path}{suffix}" for suffix in ("", "-wal", "-shm"))
+    names = path, Path(f"{path}-wal"), index_of(path)
     return tuple((status.st_dev, status.st_ino) for status in map(os.stat, names))

@@ -136,5 +136,5 @@ class Checkpointer:
         others = descriptors_of(self._path)
         connection = open_catalog_reader(self._path)
         opened = [number for number in descriptors_of(self._path) if number not in others]
-        self._descriptor = opened[0] if opened else -1
+        self._descriptor = (opened or others or [-1])[0]  # SQLite can reuse a descriptor.
         return connection

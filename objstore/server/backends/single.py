@@ -39,6 +39,7 @@ from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.service.writes_in_flight import WritesInFlight
 from objstore.sqlite.ballast import BALLAST_BYTES
+from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.overlay import overlaid
 
 if TYPE_CHECKING:
@@ -143,6 +144,11 @@ def _opening(path: Path) -> Iterator[Path]:
         raise StartupError(
             f"{path} cannot be opened: {error}",
             next_step=f"free some space on the drive of {path.parent}",
+        ) from error
+    except (*OBSTACLES, apsw.CantOpenError, apsw.ReadOnlyError) as error:
+        raise StartupError(
+            f"{path} cannot be opened: {error}",
+            next_step="check the file's permissions, the drive's quota, and that no other program uses the file",
         ) from error
     except (apsw.Error, ObjstoreError, OSError) as error:
         raise StartupError(

@@ -9,18 +9,23 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import threading
 from typing import Final
 
 from objstore.model.limits import MIB
+from objstore.server.process.resource_limits import address_space_limit, memory_limit
 
 __all__ = ["keep_freed_memory", "return_freed_memory", "settle_objects"]
 
 _KEPT_BYTES: Final = 32 * MIB
 _OWN_MAPPING_BYTES_MIN: Final = 8 * MIB
 _GROWTH_BYTES: Final = 1 * MIB
+_SMALL_LIMIT_BYTES: Final = 2048 * MIB
+"""Under a lower memory limit, there are only so many heaps that they keep a quarter of it."""
+_SMALL_STACK_BYTES: Final = 1 * MIB
 _YOUNG_OBJECTS_MAX: Final = 10_000
 """Objects made and not freed before the collector looks for circles among them. Requests leave none; looking cost them 4 %."""
-_TRIM_THRESHOLD, _TOP_PAD, _MMAP_THRESHOLD = -1, -2, -3  # of malloc.h
+_TRIM_THRESHOLD, _TOP_PAD, _MMAP_THRESHOLD, _ARENA_MAX = -1, -2, -3, -8  # of malloc.h
 
 
 def keep_freed_memory() -> bool:
@@ -28,6 +33,12 @@ def keep_freed_memory() -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
+    # By default, each thread maps a stack of 8 MiB and a heap of 64 MiB, up to 8 heaps for each CPU of the host.
+    if address_space_limit():
+        threading.stack_size(_SMALL_STACK_BYTES)
+        mallopt(_ARENA_MAX, 1)
+    elif (limit := memory_limit()) and limit < _SMALL_LIMIT_BYTES:
+        mallopt(_ARENA_MAX, max(1, limit // (4 * _KEPT_BYTES)))
     wanted = (
         (_MMAP_THRESHOLD, _OWN_MAPPING_BYTES_MIN),
         (_TRIM_THRESHOLD, _KEPT_BYTES),

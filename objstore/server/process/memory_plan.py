@@ -7,12 +7,18 @@ from typing import Final
 from objstore.config.settings import Settings
 from objstore.model.limits import MIB
 from objstore.scheduling.memory import MemoryBudget
-from objstore.server.process.resource_limits import memory_limit, resource_limits
+from objstore.server.process.resource_limits import (
+    address_space_limit,
+    memory_limit,
+    resource_limits,
+)
 
 __all__ = ["PEERS_SHARE", "plan_memory"]
 
 _PROCESS_BYTES: Final = 150 * MIB
 """What a process needs whatever it serves: code, caches and jobs."""
+_MAPPED_BYTES: Final = 400 * MIB
+"""The address space of an idle process: libraries, thread stacks and buffer pools."""
 PEERS_SHARE: Final = 1 / 8
 """The part of a memory limit for the shards that other nodes write and read. It is set aside, because two nodes
 whose requests had filled their budgets would wait for each other."""
@@ -27,5 +33,7 @@ def plan_memory(settings: Settings) -> MemoryBudget:
     total = memory_limit() or resource_limits().memory_bytes // 2
     if settings.cluster.join:
         total -= int(total * PEERS_SHARE) + _ETCD_BYTES
-    left = max(_LEFT_BYTES_MIN, total // max(1, settings.workers) - _PROCESS_BYTES)
-    return MemoryBudget(int(left * _BUDGET_SHARE))
+    left = total // max(1, settings.workers) - _PROCESS_BYTES
+    if mapped := address_space_limit():
+        left = min(left, (mapped - _MAPPED_BYTES) // 2)
+    return MemoryBudget(int(max(_LEFT_BYTES_MIN, left) * _BUDGET_SHARE))

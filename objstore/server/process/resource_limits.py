@@ -6,6 +6,7 @@ A cgroup is also bound by the limits of its ancestors, so the lowest limit on th
 from __future__ import annotations
 
 import os
+import re
 import resource
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,12 +14,21 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Final, NamedTuple
 
+from objstore.model.limits import KIB
 from objstore.model.startup import StartupError
 
-__all__ = ["ResourceLimits", "memory_limit", "require_threads", "resource_limits"]
+__all__ = [
+    "ResourceLimits",
+    "address_space_limit",
+    "limit_notices",
+    "memory_limit",
+    "require_threads",
+    "resource_limits",
+]
 
 _GROUPS: Final = Path("/sys/fs/cgroup")
 _OWN_GROUPS: Final = Path("/proc/self/cgroup")
+_MEMINFO: Final = Path("/proc/meminfo")
 _UNLIMITED: Final = 1 << 50
 """For no limit, cgroup v1 has -1 or a number above this one, and cgroup v2 has `max`."""
 THREADS_ALONE: Final = 4
@@ -39,21 +49,51 @@ class ResourceLimits(NamedTuple):
 def resource_limits(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> ResourceLimits:
     """Return the current limits. A limit that cannot be read is ignored."""
     cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
-    memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    tasks = list(_limits(_directories("pids", groups, own), "pids.max"))
-    if (of_user := resource.getrlimit(resource.RLIMIT_NPROC)[0]) != resource.RLIM_INFINITY:
-        tasks.append(of_user)
+    tasks = [*_limits(_directories("pids", groups, own), "pids.max"), *_soft(resource.RLIMIT_NPROC)]
     return ResourceLimits(
         cpus=min([cpus or 1, *_cpu_quotas(_directories("cpu", groups, own))]),
-        memory_bytes=min(memory_bytes, memory_limit(groups, own) or memory_bytes),
+        memory_bytes=memory_limit(groups, own) or _physical_bytes(),
         tasks=min(tasks, default=None),
     )
 
 
-def memory_limit(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> int | None:
-    """Return the cgroup memory limit in bytes, or None if there is none."""
+def memory_limit(
+    groups: Path = _GROUPS, own: Path = _OWN_GROUPS, meminfo: Path = _MEMINFO
+) -> int | None:
+    """Return the memory limit in bytes, or None if none is below the machine's memory.
+
+    Above `memory.high`, processes nearly stand still. The limit of an LXC container is on a cgroup that it does not see, and
+    shows only in `/proc/meminfo`.
+    """
     directories = _directories("memory", groups, own)
-    return min(_limits(directories, "memory.max", "memory.limit_in_bytes"), default=None)
+    limits = [*_limits(directories, "memory.max", "memory.high", "memory.limit_in_bytes")]
+    limits += [int(kib) * KIB for kib in re.findall(r"MemTotal:\s+(\d+)", _read(meminfo))]
+    for directory in _directories("memory", groups, own):
+        limits += map(
+            int, re.findall(r"hierarchical_memory_limit (\d+)", _read(directory / "memory.stat"))
+        )
+    return min((one for one in limits if 0 < one < _physical_bytes()), default=None)
+
+
+def address_space_limit() -> int | None:
+    """Return the bytes that each process may map (`ulimit -v` and `-d`), whether or not it uses them."""
+    return min(_soft(resource.RLIMIT_AS, resource.RLIMIT_DATA), default=None)
+
+
+def limit_notices() -> Iterator[str]:
+    """Yield a banner line for each limit that no default can fit."""
+    for seconds in _soft(resource.RLIMIT_CPU):
+        yield f"LIMIT         a process is killed after {seconds} s of CPU time (ulimit -t, LimitCPU=)"
+    for size in _soft(resource.RLIMIT_FSIZE):
+        yield f"LIMIT         the store is full when a file reaches {size // KIB} KiB (ulimit -f, LimitFSIZE=)"
+
+
+def _soft(*kinds: int) -> list[int]:
+    return [soft for soft, _ in map(resource.getrlimit, kinds) if soft != resource.RLIM_INFINITY]
+
+
+def _physical_bytes() -> int:
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
 def _cpu_quotas(directories: Iterator[Path]) -> Iterator[float]:

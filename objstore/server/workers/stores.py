@@ -25,6 +25,7 @@ from objstore.rpc.shared_page import PageReader
 from objstore.server.request_path import Process, Stores
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, FollowedDirectories
+from objstore.server.workers.full_drives import report_full_drives
 from objstore.server.workers.messages import Assignment
 from objstore.storage.timed_system import TimedSystem
 
@@ -85,6 +86,7 @@ async def open_directories(
     await directories.take(await GET_DIRECTORIES.call(context.main, None))
     if assignment.is_replicated:
         await process.start(partial(directories.watch, context.main))
+    await process.start(partial(report_full_drives, context.main))
     return directories
 
 

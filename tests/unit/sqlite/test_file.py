@@ -14,6 +14,7 @@ import apsw
 import pytest
 
 from objstore import machine
+from objstore.free_space import Space
 from objstore.model.errors import InvariantError, UnknownFormat
 from objstore.sqlite.file import (
     FullErrorTranslator,
@@ -23,7 +24,8 @@ from objstore.sqlite.file import (
     open_writer,
 )
 
-NO_INODES = SimpleNamespace(f_bavail=1000, f_frsize=4096, f_files=100, f_favail=0)
+NO_INODES = Space(total_files=100, free_files=0)
+SPACE_OF = "objstore.sqlite.file.space_of"
 
 
 @pytest.mark.parametrize("version", ["3.40.1", "3.44.5", "3.45.0", "3.50.6", "3.51.2"])
@@ -152,15 +154,15 @@ def test_wal_index_is_preallocated(tmp_path):
 
 def test_writer_on_full_drive_opens_only_if_the_wal_index_exists(tmp_path, monkeypatch):
     """SQLite would map a new index before its blocks could be allocated."""
-    full = SimpleNamespace(f_bavail=10, f_frsize=1024)
+    full = Space(free_bytes=10_240)
     path = tmp_path / "a.sqlite"
     with monkeypatch.context() as patch:
-        patch.setattr(os, "statvfs", lambda _path: full)
+        patch.setattr(SPACE_OF, lambda _path: full)
         with pytest.raises(apsw.FullError):
             open_writer(path, application_id=7, cache_kib=1024)
         assert list(tmp_path.iterdir()) == []
     first = open_writer(path, application_id=7, cache_kib=1024)
-    monkeypatch.setattr(os, "statvfs", lambda _path: full)
+    monkeypatch.setattr(SPACE_OF, lambda _path: full)
     open_writer(path, application_id=7, cache_kib=1024).close()
     first.close()
 
@@ -170,9 +172,7 @@ def test_reader_on_full_drive_works_without_a_shared_wal_index(tmp_path, monkeyp
     path = tmp_path / "a.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
         writer.execute("CREATE TABLE a (b)")
-    monkeypatch.setattr(
-        os, "statvfs", lambda _path: SimpleNamespace(f_bavail=0, f_frsize=4096, f_files=0)
-    )
+    monkeypatch.setattr(SPACE_OF, lambda _path: Space(free_bytes=0))
     with closing(open_reader(path, cache_kib=64)) as reader:
         assert reader.execute("SELECT count(*) FROM a").get == 0
         assert not path.with_name("a.sqlite-shm").exists()
@@ -197,7 +197,7 @@ def translated(error, extended=0, system_errno=0):
     error.extendedresult = extended
     with (
         pytest.raises(apsw.Error) as caught,
-        FullErrorTranslator(SimpleNamespace(system_errno=system_errno)),
+        FullErrorTranslator(SimpleNamespace(system_errno=system_errno, filename="none/a.sqlite")),
     ):
         raise error
     return caught.type
@@ -250,7 +250,7 @@ def test_cleanly_closed_database_can_be_reopened_for_writing_when_the_filesystem
     writer = open_writer(path, application_id=1, cache_kib=64)
     writer.execute("CREATE TABLE a (b)")
     close_writer(writer)
-    monkeypatch.setattr(os, "statvfs", lambda _path: NO_INODES)
+    monkeypatch.setattr(SPACE_OF, lambda _path: NO_INODES)
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
         writer.execute("INSERT INTO a VALUES (1)")
 
@@ -262,7 +262,7 @@ def test_database_without_a_wal_file_is_readable_but_not_writable_when_the_files
     path = tmp_path / "a?.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
         writer.execute("CREATE TABLE a (b)")
-    monkeypatch.setattr(os, "statvfs", lambda _path: NO_INODES)
+    monkeypatch.setattr(SPACE_OF, lambda _path: NO_INODES)
     with closing(open_reader(path, cache_kib=64)) as reader:
         assert reader.execute("SELECT count(*) FROM a").get == 0
         assert list(tmp_path.iterdir()) == [path]

@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from objstore.storage.publish import create_file
 from objstore.storage.system import SYSTEM
 
 
@@ -54,15 +55,18 @@ def test_link_never_replaces_an_existing_file(tmp_path):
     assert (tmp_path / "name").read_bytes() == b"first"
 
 
-def test_link_error_on_filesystem_without_hard_links_names_the_cause(tmp_path, monkeypatch):
-    """On exFAT, "cannot be written" would be misleading."""
-
+@pytest.mark.parametrize("code", [errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP])
+def test_without_hard_links_a_file_is_published_by_rename_and_replaces_none(
+    tmp_path, monkeypatch, code
+):
     def refuse(*_):
-        raise PermissionError(errno.EPERM, "Operation not permitted")
+        raise OSError(code, os.strerror(code))
 
     monkeypatch.setattr(os, "link", refuse)
-    with pytest.raises(PermissionError, match="does not support hard links"):
-        SYSTEM.link(tmp_path / "a", tmp_path / "b")
+    create_file(tmp_path / "a", b"first")
+    with pytest.raises(FileExistsError):
+        create_file(tmp_path / "a", b"second")
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"first"]
 
 
 def test_unnamed_file_disappears_when_closed(tmp_path):

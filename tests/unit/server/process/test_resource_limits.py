@@ -69,3 +69,15 @@ def test_tasks_are_the_lower_of_cgroup_and_user_limit(
 ):
     monkeypatch.setattr(resource, "getrlimit", lambda _: (of_user, of_user))
     assert resource_limits(*cgroups(tmp_path, "0::/\n", {"pids.max": of_cgroup})).tasks == tasks
+
+
+@pytest.mark.parametrize(
+    ("own", "files"),
+    [
+        ("0::/\n", {"memory.max": "max", "memory.high": "536870912"}),
+        ("0::/\n", {"meminfo": "MemTotal:   524288 kB\nMemFree:   1 kB\n"}),
+        ("4:memory:/\n", {"memory/memory.stat": "rss 1\nhierarchical_memory_limit 536870912\n"}),
+    ],
+)
+def test_throttling_and_the_limits_of_invisible_cgroups_count(tmp_path, own, files):
+    assert memory_limit(*cgroups(tmp_path, own, files), tmp_path / "meminfo") == 512 * MIB

@@ -1,0 +1,95 @@
+"""The life cycle of a store on the filesystems that docs/support.md lists."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from objstore.model.limits import KIB, MIB
+from tests.kit.machines.filesystems import mounted
+from tests.kit.machines.fork_server import run_program
+from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.warm_server import WarmServer
+from tests.kit.waiting import wait_until
+from tests.tiers import extended
+
+pytestmark = pytest.mark.system
+
+BODY = os.urandom(4 * MIB)
+KEPT = {"small": BODY[:KIB], "large": BODY[:MIB]}
+NOTICES = {
+    "btrfs": "/dev/shm",
+    "btrfs-quota": "/dev/shm",
+    "mergerfs": "/dev/shm",
+    "exfat": "no hard links",
+}
+
+
+def succeeds(call, **arguments):
+    try:
+        call(Bucket="files", **arguments)
+    except ClientError as error:
+        if error.response["ResponseMetadata"]["HTTPStatusCode"] not in {503, 507}:
+            raise
+        return False
+    return True
+
+
+def run(*words):
+    done = run_program(words, {})
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def assert_intact(server):
+    s3 = server.client()
+    for key, body in (KEPT | {"copy": KEPT["large"]}).items():
+        assert s3.get_object(Bucket="files", Key=key)["Body"].read() == body
+
+
+@pytest.mark.parametrize(
+    ("kind", "drives", "workers"),
+    [
+        *((kind, 1, 1) for kind in ("ext4", "xfs", "btrfs", "btrfs-quota", "overlayfs", "exfat")),
+        ("mergerfs", 1, 2),
+        *(extended(kind, 4, 4) for kind in ("btrfs-quota", "mergerfs", "exfat")),
+    ],
+)
+def test_life_cycle(tmp_path, kind, drives, workers):
+    with mounted(kind, tmp_path, 96 * drives) as top:
+        dirs = [top] if drives == 1 else [top / f"d{number}" for number in range(drives)]
+        options = ["--workers", str(workers)]
+        with WarmServer(dirs, buckets="files", arguments=options, tuned=BUSY_MACHINE) as server:
+            banner = " ".join(server.log_path.read_text().split())
+            assert NOTICES[kind] in banner if kind in NOTICES else "Filesystem" not in banner
+            s3 = server.client(config=Config(retries={"total_max_attempts": 1}))
+            for key, body in KEPT.items():
+                s3.put_object(Bucket="files", Key=key, Body=body)
+            s3.copy_object(Bucket="files", Key="copy", CopySource="files/large")
+
+            count = next(
+                n for n in range(200) if not succeeds(s3.put_object, Key=str(n), Body=BODY)
+            )
+            assert count > 4
+            wait_until(lambda: b"out of space" in server.get("/_/health/ready")[1], server.log_tail)
+            server.kill()
+            assert_intact(server.start())
+            for key in map(str, range(count)):
+                wait_until(lambda key=key: succeeds(s3.delete_object, Key=key), server.log_tail)
+            wait_until(
+                lambda: succeeds(s3.put_object, Key="again", Body=BODY * 4),
+                server.log_tail,
+                every_s=1,
+            )
+            s3.delete_object(Bucket="files", Key="again")
+
+            server.kill()
+            run("check", *dirs)
+            assert_intact(server.start())
+            run("backup", *dirs, "--to", tmp_path / "backups")
+    restored = [tmp_path / f"restored{number}" for number in range(drives)]
+    run("restore", *(tmp_path / "backups").glob("2*"), *(f"--to={path}" for path in restored))
+    with WarmServer(restored) as server:
+        assert_intact(server)
