@@ -11,6 +11,7 @@ from objstore.server.request_path import Process, RequestPath
 from objstore.server.workers.announcements import register_announcements
 from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
+from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.messages import Assignment
 from objstore.server.workers.supervisor import WorkerSetup
@@ -28,6 +29,7 @@ def make_workers(
     router = Router()
     backend.share_with_workers(router, page)
     register_damage_reports(router, on_damage)
+    router.register(DRIVE_FULL, on_drive_full)
     register_announcements(router, backend.writes)
     assignment = Assignment(
         backend.settings,

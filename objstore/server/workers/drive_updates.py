@@ -25,7 +25,6 @@ from objstore.model.names import DriveId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
@@ -60,7 +59,6 @@ def register_drive_failures(router: Router, directories: DataDirectories) -> Non
                 site.drive.retire(failed.cause)
 
     router.register(DRIVE_FAILED, retire)
-    router.register(DRIVE_FULL, on_drive_full)
 
 
 class FollowedDirectories:
