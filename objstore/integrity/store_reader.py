@@ -41,9 +41,11 @@ from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
+from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
+from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
 
 __all__ = [
@@ -94,22 +96,27 @@ class StoreLayout:
 def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
     """Read the layout from the newest readable copy of the control store. Return None if there is none.
 
-    Raises `StartupError` if this user lacks permission to read a directory.
+    Raises `StartupError` if this user lacks permission to read a directory, or if no intact copy can be opened.
     """
     require_readable(of_main_store(directories), [CONTROL_FILE_NAME])
     newest: tuple[int, int] = (-1, 0)
     found: StoreLayout | None = None
+    obstacles = []
     for directory in of_main_store(directories):
         path = directory / CONTROL_FILE_NAME
-        with (
-            suppress(ObjstoreError, apsw.Error, OSError, ValueError, KeyError),
-            closing(ControlReader(path)) as reader,
-        ):
-            check_level(reader.get(LEVEL_KEY))
-            term = reader.get(TERM_KEY)
-            age = (0 if term is None else int(term.value), reader.revision())
-            if age > newest:
-                newest, found = age, _decode(reader, path)
+        try:
+            with closing(ControlReader(path)) as reader:
+                check_level(reader.get(LEVEL_KEY))
+                term = reader.get(TERM_KEY)
+                age = (0 if term is None else int(term.value), reader.revision())
+                if age > newest:
+                    newest, found = age, _decode(reader, path)
+        except OBSTACLES as error:
+            obstacles.append(f"{path} cannot be opened: {error}")
+        except (ObjstoreError, apsw.Error, OSError, ValueError, KeyError):
+            continue
+    if found is None and obstacles:
+        raise StartupError(*obstacles)
     return found
 
 

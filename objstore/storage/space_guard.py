@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Final
@@ -13,6 +12,7 @@ from objstore.free_space import EXHAUSTED, note_exhausted
 from objstore.model.errors import StorageFull
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
+from objstore.storage.drive import DriveUsage
 from objstore.storage.headroom import full_error, usage_of
 from objstore.storage.trash import Trash
 
@@ -35,8 +35,11 @@ class SpaceGuard:
         self._root = directory
         self._drive = drive
         self._trash = trash
-        self.usage = partial(usage_of, directory, reserve_bytes)
+        self._reserve_bytes = reserve_bytes
         self._ample_until_s = 0.0
+
+    def usage(self) -> DriveUsage:
+        return usage_of(self._root, self._reserve_bytes)
 
     def require(self, size_bytes: int) -> None:
         """Free as much of the trash as a write needs. Raises `OSError`, and `StorageFull` if it would still use the reserve."""

@@ -284,8 +284,8 @@ def test_a_restore_by_links_needs_no_free_space(play, folder, monkeypatch):
         at = client.mark()
         for key in ("a/file", "a/parts"):
             await client.ok("DELETE", key)
-        monkeypatch.setattr("objstore.storage.shard_directory.usage_of", usage_of)
-        monkeypatch.setattr("objstore.storage.shard_directory._AMPLE_S", 0)
+        monkeypatch.setattr("objstore.storage.space_guard.usage_of", usage_of)
+        monkeypatch.setattr("objstore.storage.space_guard._AMPLE_S", 0)
         assert counts(await predicted(client, at)) == {"restored": 2}
         assert await client.contents() == {"a/file": LARGE, "a/parts": LARGE}
         assert [path.stat().st_nlink for path in shard_files([folder])] == [2] * 4

@@ -22,6 +22,7 @@ from objstore.membership.control.backup import SavedControl, decode_saved, resto
 from objstore.membership.control.rebuild import fetch_saved
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
+from objstore.sqlite.file import OBSTACLES
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.publish import replace_file
 
@@ -102,6 +103,8 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
             reader.close()
     except apsw.BusyError as error:
         raise StartupError(f"{path} is in use", next_step="stop the node first") from error
+    except (*OBSTACLES, apsw.CantOpenError) as error:
+        raise StartupError(f"{path} cannot be opened: {error}") from error
     except (apsw.Error, CorruptRecord):
         for end in ("", "-wal", "-shm"):
             damaged = path.with_name(path.name + end)

@@ -14,7 +14,7 @@ from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing, 
 from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
-from objstore.storage import shard_directory
+from objstore.storage import space_guard
 from objstore.storage.aligned import AlignedBuffers
 from objstore.storage.drive import DriveUsage
 from objstore.storage.format import PREFIX_BYTES, directory_name, encode_prefix
@@ -467,7 +467,7 @@ def test_folders_that_other_software_creates_in_tmp_and_trash_are_ignored(
 def test_inode_exhaustion_error_mentions_inodes(monkeypatch, serve, make_shard):
     """`df` shows free space in that case, so the message points to `df -i`."""
     used_up = DriveUsage(GIB, GIB // 2, MIB, total_files=400, free_files=4, reserve_files=4)
-    monkeypatch.setattr(shard_directory, "usage_of", lambda *_: used_up)
+    monkeypatch.setattr(space_guard, "usage_of", lambda *_: used_up)
     with pytest.raises(StorageFull, match=r"out of inodes.*free_files=4"):
         serve().write([make_shard()])
 
@@ -479,9 +479,9 @@ def test_write_reuses_a_recent_free_space_measurement_only_if_it_showed_ample_sp
     monkeypatch, serve, make_shard, free_bytes, is_noticed_at_once
 ):
     state = {"now": 1000.0, "free": free_bytes}
-    monkeypatch.setattr(shard_directory, "monotonic", lambda: state["now"])
+    monkeypatch.setattr(space_guard, "monotonic", lambda: state["now"])
     monkeypatch.setattr(
-        shard_directory, "usage_of", lambda *_: DriveUsage(200 * GIB, state["free"], GIB, 0, 0, 0)
+        space_guard, "usage_of", lambda *_: DriveUsage(200 * GIB, state["free"], GIB, 0, 0, 0)
     )
     drive = serve()
     drive.write([make_shard()])
