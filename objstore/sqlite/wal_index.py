@@ -115,7 +115,8 @@ def _may_use(index: Path, path: Path, file: apsw.VFSFile) -> bool:
 def _is_in_use(index: Path) -> bool:
     if machine.descriptors_of(index):
         return True
-    with suppress(FileNotFoundError), index.open("rb") as file:
+    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW
+    with suppress(FileNotFoundError), os.fdopen(os.open(index, flags), "rb") as file:
         return machine.is_locked_by_others(file.fileno())
     return False
 
@@ -171,7 +172,7 @@ def _schedule_cleanup() -> None:
 def _remove_unused() -> None:
     for folder in _root().glob(f"{_PREFIX}*"):
         with suppress(OSError), ExitStack() as stack:
-            is_own = folder.lstat().st_uid == os.geteuid()
+            is_own = os.geteuid() in {0, folder.lstat().st_uid}
             is_locked = is_own and _lock(stack, folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if is_locked and not any(map(_is_in_use, folder.glob("*-shm"))):
                 shutil.rmtree(folder)

@@ -23,7 +23,7 @@ __all__ = ["FAILURES", "NO_LINKS", "SYSTEM", "System"]
 FAILURES: Final = (errno.EROFS, errno.EIO, getattr(errno, "EUCLEAN", errno.EIO))
 """The `errno` values which show that a filesystem has failed: it has become read-only, has I/O errors or is corrupt."""
 
-NO_LINKS: Final = (errno.EPERM, errno.EACCES, errno.EMLINK, errno.EXDEV, *machine.UNSUPPORTED)
+NO_LINKS: Final = (errno.EPERM, errno.EMLINK, errno.EXDEV, *machine.UNSUPPORTED)
 """The `errno` values with which `link` fails on filesystems that lack hard links, such as exFAT and many network shares."""
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700

@@ -38,6 +38,20 @@ def succeeds(call, **arguments):
     return True
 
 
+def fill(server, s3):
+    """Upload until that fails and the server reports it. Return the number of objects."""
+    count = 0
+
+    def is_reported():
+        nonlocal count
+        while succeeds(s3.put_object, Key=str(count), Body=BODY):
+            count += 1
+        return b"out of space" in server.get("/_/health/ready")[1]
+
+    wait_until(is_reported, server.log_tail, every_s=1)
+    return count
+
+
 def run(*words):
     done = run_program(words, {})
     assert done.returncode == 0, done.stdout + done.stderr
@@ -69,11 +83,8 @@ def test_life_cycle(tmp_path, kind, drives, workers):
                 s3.put_object(Bucket="files", Key=key, Body=body)
             s3.copy_object(Bucket="files", Key="copy", CopySource="files/large")
 
-            count = next(
-                n for n in range(200) if not succeeds(s3.put_object, Key=str(n), Body=BODY)
-            )
+            count = fill(server, s3)
             assert count > 4
-            wait_until(lambda: b"out of space" in server.get("/_/health/ready")[1], server.log_tail)
             server.kill()
             assert_intact(server.start())
             for key in map(str, range(count)):
