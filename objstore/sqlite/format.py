@@ -136,6 +136,7 @@ def _copy(connection: apsw.Connection, copy: Path) -> None:
     try:
         os.close(os.open(part, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
         with closing(apsw.Connection(str(part))) as target, FullErrorTranslator(target):
+            target.pragma("locking_mode", "EXCLUSIVE")  # It then needs no shared memory map.
             with target.backup("main", connection, "main") as backup:
                 while not backup.done:
                     backup.step(COPY_PAGES)

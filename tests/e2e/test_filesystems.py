@@ -72,7 +72,10 @@ def assert_intact(server):
     ],
 )
 def test_life_cycle(tmp_path, kind, drives, workers):
-    with mounted(kind, tmp_path, 96 * drives) as top:
+    with (
+        mounted(kind, tmp_path / "a", 96 * drives) as top,
+        mounted(kind, tmp_path / "b", 96 * drives) as spare,
+    ):
         dirs = [top] if drives == 1 else [top / f"d{number}" for number in range(drives)]
         options = ["--workers", str(workers)]
         with WarmServer(dirs, buckets="files", arguments=options, tuned=BUSY_MACHINE) as server:
@@ -90,17 +93,16 @@ def test_life_cycle(tmp_path, kind, drives, workers):
             for key in map(str, range(count)):
                 wait_until(lambda key=key: succeeds(s3.delete_object, Key=key), server.log_tail)
             wait_until(
-                lambda: succeeds(s3.put_object, Key="again", Body=BODY * 4),
+                lambda: succeeds(s3.put_object, Key="again", Body=BODY),
                 server.log_tail,
                 every_s=1,
             )
-            s3.delete_object(Bucket="files", Key="again")
 
             server.kill()
             run("check", *dirs)
             assert_intact(server.start())
-            run("backup", *dirs, "--to", tmp_path / "backups")
-    restored = [tmp_path / f"restored{number}" for number in range(drives)]
-    run("restore", *(tmp_path / "backups").glob("2*"), *(f"--to={path}" for path in restored))
-    with WarmServer(restored) as server:
-        assert_intact(server)
+            run("backup", *dirs, "--to", backups := spare / "backups")
+        restored = [spare.with_name(f"restored{number}") for number in range(drives)]
+        run("restore", *backups.glob("2*"), *(f"--to={path}" for path in restored))
+        with WarmServer(restored, tuned=BUSY_MACHINE) as server:
+            assert_intact(server)

@@ -184,6 +184,7 @@ def _copy(source: apsw.Connection, path: Path) -> None:
     with closing(apsw.Connection(str(path))) as target:
         try:
             has_holes, scanned_bytes = source.pragma("freelist_count") > _PAGES, 0
+            target.pragma("locking_mode", "EXCLUSIVE")  # It then needs no shared memory map.
             target.pragma("synchronous", "OFF")  # The whole backup is synced before its manifest.
             with target.backup("main", source, "main") as backup:
                 while not backup.done:

@@ -16,6 +16,7 @@ __all__ = ["mounted"]
 def mounted(kind: str, base: Path, size_mib: int = 96) -> Iterator[Path]:
     """Yield an empty directory that takes about `size_mib`. For `btrfs-quota` and `mergerfs`, statfs shows much more."""
     require("filesystems")
+    base.mkdir(exist_ok=True)
     with ExitStack() as stack:
 
         def mount(name: str, *command: object) -> Path:
