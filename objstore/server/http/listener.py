@@ -248,13 +248,17 @@ class Listener:
 
     async def sweep(self) -> None:
         """Enforce the time limits of all connections until cancelled."""
+        budget, was_loaded = self._limits.budget, False
         while True:
             await asyncio.sleep(_SWEEP_S)
             now_s = self._limits.tick()
             for connection in self._connections():
                 connection.expire(now_s)
-            if self._limits.is_short_of_memory:
+            # Blocks have mappings of their own, so they cannot reuse the heap that connections have freed.
+            is_loaded = 3 * budget.used_bytes > budget.total_bytes
+            if is_loaded or was_loaded:
                 return_freed_memory()
+            was_loaded = is_loaded
 
     async def drain(self, deadline_s: float) -> int:
         """Stop accepting, and wait until requests have finished and responses are sent. Return how many requests were cut."""
