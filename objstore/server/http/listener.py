@@ -93,6 +93,7 @@ class Listener:
         self._tls = tls
         self._handshakes = asyncio.Semaphore(self._limits.handshakes_max)
         self._handshakes_count = 0
+        self._delayed_handshake = asyncio.Lock()
         self._sockets: list[socket.socket] = []
         self._opening: dict[asyncio.Task[None], socket.socket] = {}
         """Connections that have no protocol yet, such as those in a TLS handshake; oldest first."""
@@ -188,10 +189,13 @@ class Listener:
 
     async def _admit_tls(self, connection: socket.socket) -> None:
         """While memory is short, all but a few handshakes wait. Otherwise rejected clients that reconnect take all CPU time."""
-        if self._handshakes_count >= _CROWDED_HANDSHAKES_MAX:
+        if self._handshakes_count >= _CROWDED_HANDSHAKES_MAX and self._limits.is_short_of_memory:
             until_s = self._limits.now_s + WAIT_S_MAX / 2
             while self._limits.is_short_of_memory and self._limits.now_s < until_s:  # noqa: ASYNC110 - wakes one at a time
                 await asyncio.sleep(_SWEEP_S)
+            async with self._delayed_handshake:
+                for _ in range(_ITERATIONS_PER_HANDSHAKE):
+                    await asyncio.sleep(0)
         self._handshakes_count += 1
         try:
             await self._open_tls(connection)

@@ -159,13 +159,12 @@ def test_the_newest_requests_start_first_while_clients_give_up(clock):
         client.is_gone = True
         abandoned = [opened(scheduler, "a", client=client) for _ in range(20)]
         clock.now += 1
-        for ticket in abandoned:
-            ticket.close()
         first, _, waiting = blocked(scheduler, 4)
         for number, task in enumerate(waiting):
             task.add_done_callback(lambda _, number=number: order.append(number))
         await settle()
-        first.close()
+        for ticket in (*abandoned, first):
+            ticket.close()
         await settle()
         assert order == [3, 2, 1, 0]
 
