@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["Timeouts", "current"]
+__all__ = ["Timeouts", "allow_spin_up", "current"]
 
 
 class Timeouts(NamedTuple):
@@ -12,6 +12,16 @@ class Timeouts(NamedTuple):
 
     stall_s: float = 1.0
     """A drive is stalled if it completes no pending operation for this long, plus an allowance for scheduling lag."""
+    hung_s: float = 30.0
+    """A drive that has stalled for this long is offline, unless the other drives stall too."""
+    survey_s: float = 10.0
+    """How long the start and the shutdown wait for a directory, if the others respond at once."""
+    latency_round_s: float = 2.0
+    """The interval at which the latencies of the drives are compared."""
+    spin_up_s: float = 0.0
+    """The time that a sleeping disk may need to respond. See `allow_spin_up`."""
+    awake_s: float = 15.0
+    """With `drive_sleep`, housekeeping uses the drives for this long after other work has."""
     suspect_s: float = 10.0
     """How long a stalled drive may lead no partition after it responds again."""
     mirror_stall_s: float = 6.0
@@ -44,3 +54,11 @@ class Timeouts(NamedTuple):
 
 
 current = Timeouts()
+
+
+def allow_spin_up(seconds: float = 30.0) -> None:
+    """Extend the timeouts that a sleeping disk would exceed."""
+    global current  # noqa: PLW0603 - see the module docstring
+    names = ("spin_up_s", "stall_s", "hung_s", "survey_s", "commit_s", "retry_s")
+    added_s = seconds - current.spin_up_s
+    current = current._replace(**{name: getattr(current, name) + added_s for name in names})

@@ -174,6 +174,14 @@ groups:
           summary: A drive is offline.
           description: "Drive {{ $labels.drive }} of {{ $labels.instance }} is out of service."
           runbook: docs/runbook.md#objstoredriveoffline
+      - alert: ObjstoreDriveSlow
+        expr: objstore_drive_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A drive is slow.
+          description: "Drive {{ $labels.drive }} of {{ $labels.instance }}, or that node's network link, is much slower than the others."
+          runbook: docs/runbook.md#objstoredriveslow
       - alert: ObjstoreDriveErrors
         expr: increase(objstore_drive_errors[1h]) > 0
         labels: {severity: warning}

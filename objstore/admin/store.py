@@ -56,6 +56,8 @@ class Drive(msgspec.Struct, frozen=True):
     """`catalog` if it gets no catalog replicas, `out` if it gets no shards either, or `retired`. Otherwise empty."""
     next_step: str = ""
     """What happens next to an offline or retired drive, and when."""
+    slowness: str = ""
+    """Why the drive counts as slow; empty if it does not."""
 
 
 class RingShape(msgspec.Struct, frozen=True):
@@ -165,13 +167,15 @@ class StoreView:
         return list(await asyncio.gather(*map(self._drive, self.inventory.counted())))
 
     async def _drive(self, known: KnownDrive) -> Drive:
-        """A local drive has the usage that was last polled. A remote one is queried, and is offline if it does not respond."""
+        """A local drive has the usage that was last polled. A remote one is queried, and has that usage if it is busy."""
         cause, usage = known.cause, self.inventory.usages().get(known.slot, _NO_USAGE)
         if not known.is_local:
             try:
                 async with asyncio.timeout(_TIMEOUT_S):
                     usage = _NO_USAGE if cause else await self.drives[known.slot].usage()
-            except (ObjstoreError, TimeoutError, KeyError) as error:
+            except TimeoutError:
+                pass
+            except (ObjstoreError, KeyError) as error:
                 cause, usage = getattr(error, "message", "") or "no response", _NO_USAGE
         return Drive(
             slot=known.slot,
@@ -186,6 +190,7 @@ class StoreView:
             drive_id=known.drive_id,
             is_full=not cause and bool(usage.shortage),
             mark=known.mark,
+            slowness=known.slowness,
             next_step=self.inventory.next_step(known),
         )
 

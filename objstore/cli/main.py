@@ -279,7 +279,7 @@ def read_settings(
     flags = {name: value for name, value in options.items() if value not in (None, ())}
     if dirs:
         flags["dirs"] = dirs
-    settings = load_settings(flags=flags, environ=os.environ, config_file=config)
+    settings = load_settings(flags=flags, environ=os.environ, config_file=config, is_server=True)
     prepare_start(settings)
     return settings
 
@@ -289,10 +289,12 @@ def prepare_start(settings: Settings, command: str = "serve") -> None:
     from objstore.config.validation import check  # noqa: PLC0415 - see the module docstring
     from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415
     from objstore.server.process.terminal import append_always  # noqa: PLC0415
+    from objstore.survey import log_late_directories  # noqa: PLC0415
 
     for stream in filter(None, (sys.stdout, sys.stderr)):
         append_always(stream)
     configure_logs(settings.log)
+    log_late_directories()
     with startup_errors_logged(settings.log):
         if problems := check(settings):
             raise StartupError(*problems, next_step=f"see `objstore-node {command} --help`")

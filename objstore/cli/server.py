@@ -27,6 +27,7 @@ from objstore.config.sources import load_settings, with_volumes
 from objstore.config.volumes import concerns_minio
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
+from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.model.instant import Clock
@@ -104,7 +105,7 @@ class _Command(click.Command):
 def server(volumes: tuple[str, ...], **options: Any) -> int:
     from objstore.clock import SystemClock  # noqa: PLC0415 - keeps `--help` fast
 
-    translation = translate(volumes, options, os.environ)
+    translation = translate(volumes, options | {"is_server": True}, os.environ)
     prepare_start(translation.settings, "server")
     open_node = partial(open_translated, translation, clock=SystemClock())
     return run_node(
@@ -126,7 +127,7 @@ def translate(
     from objstore.cli.swap.settings import carried_settings  # noqa: PLC0415 - for imported stores only
     from objstore.config.validation import check  # noqa: PLC0415
 
-    if not (stored := carried_settings(directories)):
+    if not (stored := carried_settings(responding(directories))):
         return translation
     known = check(translation.settings)
     try:
@@ -156,7 +157,8 @@ def _translate(
     defaults = variables.settings() | tls_settings(certs_dir, options.get("config_dir"))
     certificates = certificate_directory(certs_dir, options.get("config_dir"))
     defaults |= ldap_settings(variables, certificates) | openid_settings(variables, certificates)
-    load = partial(load_settings, flags=_flags(options), environ=environ)
+    is_server = options.get("is_server", False)
+    load = partial(load_settings, flags=_flags(options), environ=environ, is_server=is_server)
     given = load(defaults=defaults)
     arguments = volumes or variables.words("MINIO_VOLUMES")
     if not (arguments or given.storage.dirs or given.cluster.join or given.dev):
@@ -177,7 +179,7 @@ def _translate(
     dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
     settings = load(defaults=defaults | cluster)
     if dirs:
-        settings = with_volumes(settings, dirs)
+        settings = with_volumes(settings, dirs, is_server=is_server)
     if variables.wants_cluster() and not settings.cluster.join:
         raise StartupError(
             "MINIO_DISTRIBUTED_MODE_ENABLED asks for a cluster, but no volume URLs name its nodes",

@@ -57,6 +57,8 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
     if missing := [name for name, is_given in wanted.items() if not is_given]:
         yield f"peer_address, join and cluster_secret_file must be set together: {' and '.join(missing)} missing"
         return
+    if settings.storage.drive_sleep and cluster.join:
+        yield "drive_sleep: a cluster writes to its drives all the time; remove this setting"
     if cluster.witness and not settings.storage.dirs:
         yield "witness: a witness needs a directory for its catalog replicas"
     if len(cluster.zone) > _ZONE_CHARACTERS_MAX or not cluster.zone.isprintable():

@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from objstore import timeouts
 from objstore.config.oidc import OidcSettings, provider_problems
 from objstore.config.quantities import parse_duration, parse_size
 from objstore.config.setting_table import Kind, SettingRow
@@ -25,6 +26,7 @@ from objstore.config.settings import Secret, Settings, UserSettings, build_setti
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.config.volumes import store_directories
 from objstore.model.startup import StartupError
+from objstore.survey import survey
 
 __all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 
@@ -52,6 +54,7 @@ def load_settings(
     config_file: Path | None = None,
     only: Collection[str] = (),
     defaults: Mapping[str, Any] | None = None,
+    is_server: bool = False,
 ) -> Settings:
     """Build the settings; flags are by name of setting and hold only what was given.
 
@@ -79,11 +82,18 @@ def load_settings(
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     settings = build_settings(values)
-    return with_volumes(settings, settings.storage.dirs)
+    return with_volumes(settings, settings.storage.dirs, is_server=is_server)
 
 
-def with_volumes(settings: Settings, volumes: Sequence[Path]) -> Settings:
-    """Return the settings with the data directories of these volumes."""
+def with_volumes(
+    settings: Settings, volumes: Sequence[Path], *, is_server: bool = False
+) -> Settings:
+    """Return the settings with the data directories of these volumes. A starting server first finds those that hang."""
+    if is_server and not settings.dev:
+        if settings.storage.drive_sleep:
+            timeouts.allow_spin_up()
+        is_pair = len(volumes) == 2
+        survey(volumes, needed=1 if settings.cluster.join or is_pair else len(volumes) // 2 + 1)
     imports_minio = settings.storage.import_minio and not settings.cluster.join
     dirs = store_directories(volumes, imports_minio=imports_minio)
     return replace(settings, storage=replace(settings.storage, dirs=dirs))

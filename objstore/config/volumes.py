@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from objstore.model.startup import StartupError
+from objstore.survey import hangs, responding
 
 __all__ = [
     "MINIO_NAME",
@@ -37,7 +38,7 @@ def store_directories(volumes: Sequence[Path], *, imports_minio: bool = False) -
 
     Raises `StartupError` if a volume has two stores.
     """
-    is_nested = any(os.path.lexists(volume / STORE_NAME) for volume in volumes)
+    is_nested = any(os.path.lexists(volume / STORE_NAME) for volume in responding(volumes))
     if not (is_nested or (imports_minio and any(map(has_minio_data, volumes)))):
         return tuple(volumes)
     formatted = [*filter(has_store, volumes)]
@@ -67,14 +68,15 @@ def concerns_minio(directory: Path) -> bool:
         "objstore-minio-outcome.json",
         "objstore-minio-settings.json",
     )
-    return directory.name == STORE_NAME or any(os.path.lexists(directory / one) for one in names)
+    paths = responding(directory / name for name in names)
+    return directory.name == STORE_NAME or any(map(os.path.lexists, paths))
 
 
 def has_store(directory: Path) -> bool:
     from objstore.storage.layout import IDENTITY_NAME  # noqa: PLC0415 - keeps `healthcheck` fast
 
-    return os.access(directory / IDENTITY_NAME, os.F_OK)
+    return not hangs(directory) and os.access(directory / IDENTITY_NAME, os.F_OK)
 
 
 def has_minio_data(volume: Path) -> bool:
-    return os.access(volume / MINIO_NAME, os.F_OK)
+    return not hangs(volume) and os.access(volume / MINIO_NAME, os.F_OK)

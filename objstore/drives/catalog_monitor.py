@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from objstore import timeouts
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.storage.posix_drive import PosixDrive
@@ -54,7 +55,7 @@ class CatalogDriveMonitor(Job):
 
 async def _responds(drive: PosixDrive) -> bool:
     try:
-        async with asyncio.timeout(RETRY_TIMEOUT_S):
+        async with asyncio.timeout(RETRY_TIMEOUT_S + timeouts.current.spin_up_s):
             await drive.ping()
     except (ObjstoreError, TimeoutError):
         return False

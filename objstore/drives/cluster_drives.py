@@ -15,6 +15,7 @@ import msgspec
 
 from objstore.cluster.failure_detector import Health
 from objstore.drives.directories import DataDirectories
+from objstore.drives.probes import ECHO
 from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
@@ -26,6 +27,7 @@ from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
+from objstore.storage.verdict import DriveReport
 from objstore.tasks import TaskScope, until_tick
 
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
@@ -53,6 +55,7 @@ def register_drives(router: Router, directories: DataDirectories) -> None:
         return published_directories(directories) if store == directories.cluster_id else []
 
     router.register(DIRECTORIES, list_directories)
+    router.register_bulk(ECHO, lambda _, payload: asyncio.sleep(0, (None, [payload])))
     DriveService(directories.drives).register(router)
 
 
@@ -119,6 +122,14 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         """Return the drive lists of the other nodes that respond."""
         nodes = self._nodes.values()
         return {n.peer.node_id: n.published for n in nodes if n.is_polled and n.is_reachable}
+
+    def reports(self) -> dict[DriveId, DriveReport]:
+        """Return the reports on the remote drives that are in service, by drive ID."""
+        lists = self.lists().values()
+        return {one.drive_id: one.report for listed in lists for one in listed if not one.cause}
+
+    def storage_peers(self) -> list[RemoteNode]:
+        return [n.peer for n in self._nodes.values() if n.published and n.peer.is_connected]
 
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the remote drives that are in service on a reachable node."""
@@ -210,17 +221,15 @@ class _Node:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive's new ID counts as a change."""
         published = await DIRECTORIES.call(self.peer, self._store)
         self.is_polled = True
-        if published == self.published:
-            return False
-        known = {entry.slot: entry for entry in self.published}
+        known = {entry.slot: entry.without_latency() for entry in self.published}
+        before, self.published = self._drives, published
         self._drives = {
-            entry.slot: self._drives[entry.slot]
-            if known.get(entry.slot) == entry
+            entry.slot: before[entry.slot]
+            if known.get(entry.slot) == entry.without_latency()
             else self._drive(entry)
             for entry in published
         }
-        self.published = published
-        return True
+        return self._drives != before
 
     def describe(self) -> Iterator[PublishedDirectory]:
         """Yield the node's drives for display, with the node's address before each path."""
@@ -239,4 +248,4 @@ class _Node:
     def _drive(self, entry: PublishedDirectory) -> Drive:
         if entry.cause:
             return OfflineDrive(entry.slot, entry.cause)
-        return RemoteDrive(entry.drive_id, self.peer, self._framed)
+        return RemoteDrive(entry.drive_id, self.peer, self._framed, is_slow=bool(entry.report.slow))

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from math import ceil
 from typing import Final, NamedTuple
 
+from objstore import timeouts
 from objstore.cluster.absences import ABSENT_DRIVES, Absence, read_absences
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, read_marks
@@ -18,6 +20,7 @@ from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.observability.metrics import Gauge
 from objstore.storage.drive import DriveUsage
+from objstore.storage.verdict import DriveReport
 
 __all__ = ["DriveInventory", "KnownDrive"]
 
@@ -39,6 +42,18 @@ class KnownDrive(NamedTuple):
     is_full: bool
     mark: str
     absence: Absence | None
+    report: DriveReport = DriveReport()
+
+    @property
+    def slowness(self) -> str:
+        """Why a drive that is in service counts as slow; empty if it does not."""
+        if self.cause:
+            return ""
+        if self.report.stalled_s > timeouts.current.hung_s:
+            return "it does not respond, and requests wait for it"
+        if self.report.slow == "link":
+            return "the network link of its node is much slower than the others"
+        return "it is much slower than the other drives" if self.report.slow else ""
 
     @property
     def name(self) -> str:
@@ -122,6 +137,7 @@ class DriveInventory(Job):
                 is_full=not entry.cause and slot in usages and bool(usages[slot].shortage),
                 mark=self.marks.get(drive, ""),
                 absence=self._absences.get(drive),
+                report=entry.report,
             )
             for slot, (node, entry) in found.items()
         ]
@@ -141,7 +157,7 @@ class DriveInventory(Job):
         return is_due and bool(drive.cause) and drive.is_node_up and not self._is_mixed
 
     def next_step(self, drive: KnownDrive) -> str:
-        """Say what happens next to an offline or retired drive, and when."""
+        """Say what happens next to a slow, offline or retired drive, and when."""
         absence = drive.absence or Absence()
         remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
         if drive.is_released:
@@ -149,7 +165,9 @@ class DriveInventory(Job):
         if drive.mark == RETIRED:
             return "It is retired and still needed until its data has moved."
         if not drive.cause or not drive.is_node_up:
-            return ""
+            if drive.report.slow == "link":
+                remedy = "Check the cable, the switch port and other traffic."
+            return f"Requests avoid it. {remedy}" if drive.report.slow else ""
         if drive.is_empty:
             return f"Its data was rebuilt on the other drives. {remedy}"
         if absence.obstacle:
@@ -169,6 +187,19 @@ class DriveInventory(Job):
             "objstore_store_drive_up",
             "1 if the drive is in service, for the drives of all nodes.",
             lambda: {str(one.slot): float(not one.cause) for one in self.counted()},
+            "drive",
+        )
+        local = partial(self.counted, is_local=True)
+        yield Gauge(
+            "objstore_drive_slow",
+            "1 if the drive or its node's network link is much slower than the others.",
+            lambda: {str(one.slot): float(bool(one.slowness)) for one in local()},
+            "drive",
+        )
+        yield Gauge(
+            "objstore_drive_latency_seconds",
+            "Time per MiB of the drive's latest reads, writes or probe, or its current stall if that is longer.",
+            lambda: {str(d.slot): max(d.report.stalled_s, *d.report.costs[:3]) for d in local()},
             "drive",
         )
         yield Gauge(

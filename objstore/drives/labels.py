@@ -16,6 +16,7 @@ from objstore.model.names import DriveId, NodeId
 from objstore.storage.layout import read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import StoreMark, read_mark
+from objstore.survey import responding
 
 __all__ = [
     "DriveLabel",
@@ -40,7 +41,7 @@ class DriveLabel(NamedTuple):
 def read_labels(directories: Iterable[Path]) -> dict[Path, DriveLabel]:
     """Return the label of each directory that holds a readable drive. Blocks."""
     labels = {}
-    for directory in directories:
+    for directory in responding(directories):
         try:
             identity = read_identity(directory)
         except DriveUnavailable:
@@ -60,7 +61,8 @@ def main_store(labels: Mapping[Path, DriveLabel]) -> str:
 
 
 def of_main_store(directories: Sequence[Path]) -> list[Path]:
-    """Leave out the directories that hold a stray disk of another store. Blocks."""
+    """Leave out the directories that hang, or hold a stray disk of another store. Blocks."""
+    directories = responding(directories)
     labels = read_labels(directories)
     store = main_store(labels)
     return [at for at in directories if not store or at not in labels or labels[at].store == store]

@@ -10,6 +10,7 @@ from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.model.names import DriveId
 from objstore.storage.drive import Drive
 from objstore.storage.posix_drive import PosixDrive
+from objstore.storage.verdict import DriveReport
 
 __all__ = ["OFFLINE", "PublishedDirectory", "published_directories"]
 
@@ -24,6 +25,11 @@ class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
     directory: str
     cause: str
     """Why the drive is offline; empty if it is in service."""
+    report: DriveReport = DriveReport()
+
+    def without_latency(self) -> PublishedDirectory:
+        """Return the part that rarely changes."""
+        return msgspec.structs.replace(self, report=DriveReport(self.report.slow))
 
 
 def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:
@@ -33,7 +39,11 @@ def published_directories(directories: DataDirectories) -> list[PublishedDirecto
 def _shared(drive: Drive, data_dir: DataDirectory) -> PublishedDirectory:
     if isinstance(drive, PosixDrive):
         return PublishedDirectory(
-            data_dir.slot, drive.drive_id, data_dir.path, "drive hangs" * drive.is_hung
+            data_dir.slot,
+            drive.drive_id,
+            data_dir.path,
+            "drive hangs" * drive.is_hung,
+            drive.report,
         )
     return PublishedDirectory(
         data_dir.slot, data_dir.drive_id, data_dir.path, data_dir.cause or OFFLINE

@@ -55,6 +55,7 @@ class SpaceMeter(Job):
     """Measures the physical bytes of the local drives."""
 
     name = "space-meter"
+    is_housekeeping = True
     scope = Scope.NODE
     interval_s = 10.0
     first_delay_s = 2.0
@@ -97,7 +98,7 @@ class SpaceMeter(Job):
         asked_s = monotonic()
         with suppress(TimeoutError):
             async with asyncio.timeout(_WAIT_S):
-                while self._is_small:
+                while self._is_small and not self.are_drives_asleep():
                     if await self._advance() and self._started_s >= asked_s:
                         break
         drives = self._inventory.counted(is_local=True)

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
+from objstore.survey import HANGS
 
 __all__ = [
     "Action",
@@ -367,6 +368,8 @@ def _reject_unusable(probes: Iterable[DirectoryProbe]) -> None:
 
 
 def _remedy(s: DirectoryProbe) -> str:
+    if s.cause == HANGS:
+        return "check the drive and `dmesg`, and start again when it responds"
     if s.is_of_other_user:
         return f"run objstore as the owner, or give the directory to this user with `chown -R USER {s.path}`"
     if s.drive:

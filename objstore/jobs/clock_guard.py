@@ -40,6 +40,8 @@ _ALARM_MS: Final = 10_000
 _ACCEPT_SPREADS_MS: Final = 30_000
 """For this long, peers that have not accepted their clocks yet cannot outvote a node that has."""
 _SAVE_EVERY_MS: Final = 3_600_000
+_SAVE_ASLEEP_EVERY_MS: Final = 15 * 24 * _SAVE_EVERY_MS
+"""After a reboot, a state that is older than 30 days looks like a jump of the clock."""
 _SAVE_STEP_MS: Final = 5_000
 """The state is also saved when the offset, or the estimate relative to the boot clock, has changed by this much."""
 
@@ -128,7 +130,8 @@ class ClockGuard(Job):
         self._state = self.state()
         await self._compare_with_peers(has_vote=True)
         self._log_change()
-        if self._saved is None or _is_outdated(self._saved, self._state):
+        every_ms = _SAVE_ASLEEP_EVERY_MS if self.are_drives_asleep() else _SAVE_EVERY_MS
+        if self._saved is None or _is_outdated(self._saved, self._state, every_ms):
             await self._save()
         return JobState.IDLE
 
@@ -174,8 +177,8 @@ class ClockGuard(Job):
         self._saved = state
 
 
-def _is_outdated(saved: ClockState, state: ClockState) -> bool:
+def _is_outdated(saved: ClockState, state: ClockState, every_ms: int) -> bool:
     elapsed_ms = state.uptime.elapsed_ms - saved.uptime.elapsed_ms
     changes = (state.offset_ms - saved.offset_ms, state.estimate - saved.estimate - elapsed_ms)
     is_other_boot = state.uptime.boot_id != saved.uptime.boot_id
-    return is_other_boot or elapsed_ms >= _SAVE_EVERY_MS or max(map(abs, changes)) >= _SAVE_STEP_MS
+    return is_other_boot or elapsed_ms >= every_ms or max(map(abs, changes)) >= _SAVE_STEP_MS

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore import timeouts
 from objstore.jobs.job import COUNTED_MAX, Job, JobState, Scope
 from objstore.jobs.repair import survives
 from objstore.metadata.catalog import Catalog
@@ -95,7 +96,7 @@ class DriveGauges(Job):
     async def _poll(self, slot: DriveId, drive: Drive) -> None:
         before = self.usages.get(slot, _OFFLINE)
         try:
-            async with asyncio.timeout(_TIMEOUT_S):
+            async with asyncio.timeout(_TIMEOUT_S + timeouts.current.spin_up_s):
                 usage = await drive.usage()
         except (ObjstoreError, TimeoutError):
             usage = msgspec.structs.replace(_OFFLINE, errors_count=before.errors_count)

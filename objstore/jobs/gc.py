@@ -101,6 +101,7 @@ class TrashPurger(Job):
     """Frees the space of deleted shards after the retention period."""
 
     name = "trash-purger"
+    is_housekeeping = True
     scope = Scope.NODE
 
     def __init__(
@@ -131,7 +132,7 @@ class TrashPurger(Job):
         steps = ceil(self.interval_s / _FULL_RETENTION_S)
         for _ in range(steps):
             await self.pause(self.interval_s / steps)
-            for drive in tuple(self._drives):
+            for drive in () if self.are_drives_asleep() else tuple(self._drives):
                 with suppress(ObjstoreError):
                     usage = await drive.usage()
                     if not usage.takes(min(_NEARLY_FULL_BYTES, usage.reserve_bytes)):

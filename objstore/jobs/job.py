@@ -82,6 +82,9 @@ class Job(ABC):
     first_delay_s = 0.0
     is_suspended: Callable[[], Awaitable[bool]] | None = None
     """If set, the runner does not call `work` while it returns True."""
+    is_housekeeping = False
+    """If set, the runner does not call `work` while the drives sleep."""
+    are_drives_asleep: Callable[[], bool] = bool
     is_continuous = False  # True if a run may never end, so that its duration means nothing.
     subject = ""
     """Set for a command on a stopped store: a job with several tasks works only on this one."""

@@ -122,6 +122,8 @@ class History(Job):
             return
         self.hours.append(_joined(self._of_hour))
         self._of_hour = []
+        if self.are_drives_asleep():
+            return
         await self.load()
         past = Past(list(self.minutes), list(self.hours))
         try:

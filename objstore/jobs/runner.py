@@ -122,6 +122,8 @@ class JobRunner:
                 try:
                     while job.is_suspended and await job.is_suspended():  # noqa: ASYNC110 - any node can resume it
                         await asyncio.sleep(_RESUME_POLL_S)
+                    while job.is_housekeeping and job.are_drives_asleep():  # noqa: ASYNC110 - no event
+                        await asyncio.sleep(until_tick(_RESUME_POLL_S))
                     self._started_s.setdefault(job.name, monotonic())
                     if (state := await job.work()) is JobState.IDLE:
                         del self._started_s[job.name]

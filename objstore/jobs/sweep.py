@@ -140,6 +140,7 @@ class Sweeper(Job):
     """Moves unreferenced shard files to the trash."""
 
     name = "sweeper"
+    is_housekeeping = True
     title = "sweep"
     scope = Scope.COORDINATOR
 
@@ -567,6 +568,7 @@ class SweepCleanup(Job):
     """Deletes the scratch files of a sweep that this node began and another coordinator has finished or replaced."""
 
     name = "sweep-cleanup"
+    is_housekeeping = True
     scope = Scope.NODE
     interval_s = first_delay_s = 600.0
 

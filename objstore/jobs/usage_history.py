@@ -112,6 +112,7 @@ class UsageSampler(Job):
     """Records the size of each bucket."""
 
     name = "growth-sampler"
+    is_housekeeping = True
     scope = Scope.COORDINATOR
 
     def __init__(

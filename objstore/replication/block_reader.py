@@ -3,7 +3,8 @@
 A replicated block is read from one drive, preferably a local one, and from another if that fails. A range of an erasure-coded
 block is read from the data shards that hold it, in parallel. A whole block is read from its k nearest shards, because decoding
 costs less than a transfer. Shards that fail are reconstructed together from the same range of k others. A slow remote read is
-hedged with requests to further sources (`hedged_read`). A reader reports a damaged shard once and does not read it again.
+hedged with requests to further sources (`hedged_read`). A slow drive is the last choice.
+A reader reports a damaged shard once and does not read it again.
 
 A failed read raises `UnreadableData` if the remaining shards can never reconstruct the bytes, and `DriveUnavailable` if an
 offline drive may bring them back.
@@ -32,6 +33,7 @@ from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.hedged_read import Sources, hedged_read, read_enough
 from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
 from objstore.storage import BUFFERS, Buffer, ShardId
+from objstore.storage.drive import is_slow
 from objstore.tasks import gather
 
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard_error"]
@@ -150,10 +152,13 @@ class BlockReader:
         width = self._extent.scheme.width
         # The first copy rotates by block, so that all drives serve a large download.
         shards = [(block + number) % width for number in range(width)]
-        if self._ways is not None:
+        if width > 1:
             places = self._places(block)
-            shards.sort(key=lambda shard: self._distance(places[shard]))
+            shards.sort(key=lambda shard: self._rank(places[shard]))
         return shards
+
+    def _rank(self, place: DriveId | None) -> tuple[bool, int]:
+        return place is not None and is_slow(self._drives.get(place)), self._distance(place)
 
     def _distance(self, place: DriveId | None) -> int:
         return 0 if self._ways is None or place is None else self._ways.distance(place)
@@ -180,8 +185,10 @@ class BlockReader:
     ) -> list[Buffer]:
         """Return the same range of the `wanted` data shards. Those that are not read directly are decoded from k others."""
         scheme, places = self._extent.scheme, self._places(block)
-        order = sorted(range(scheme.width), key=lambda shard: self._distance(places[shard]))
-        first = order[: scheme.k] if len(wanted) == scheme.k else wanted
+        ranks = [*map(self._rank, places)]
+        order = sorted(range(scheme.width), key=ranks.__getitem__)
+        takes_any = len(wanted) == scheme.k or any(ranks[shard][0] for shard in wanted)
+        first = order[: scheme.k] if takes_any else wanted
         payloads = {
             shard: data
             for shard in first

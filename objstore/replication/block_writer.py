@@ -26,6 +26,7 @@ from objstore.replication.domains import Nodes, Zones
 from objstore.replication.locations import Drives
 from objstore.replication.write import BlockWrite, Send
 from objstore.storage import NewShard
+from objstore.storage.drive import is_slow
 
 __all__ = ["BlockWriter", "WriteTimes"]
 
@@ -43,6 +44,9 @@ class WriteTimes(msgspec.Struct, frozen=True):
     """How long a durable block waits for its last shards before it leaves them to repair."""
     deadline_s: float = 30.0
     """The write fails if the block is not durable after this time."""
+
+    def with_spin_up(self, seconds: float) -> WriteTimes:
+        return WriteTimes(self.slow_s + seconds, self.grace_s + seconds, self.deadline_s + seconds)
 
 
 class BlockWriter:
@@ -79,6 +83,9 @@ class BlockWriter:
         core = BlockWrite(header.scheme, homes, spares, nodes, zones, tolerance)
         flight = _Flight(core, shards, self._drives, self._background, self._latencies_s.append)
         try:
+            flight.send_all(
+                core.start([d for d in (*homes, *spares) if is_slow(self._drives.get(d))])
+            )
             await self._wait(core, flight, has_other_way=has_other_way)
         except BaseException:
             flight.abort()
@@ -99,7 +106,6 @@ class BlockWriter:
 
     async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
         times, left_s = self._times, self._times.deadline_s
-        flight.send_all(core.start())
         left_s -= await self._until_slow(flight, _is_decided, times.slow_s, left_s / 2)
         if not _is_decided(core):
             flight.send_all(core.on_slow())

@@ -16,13 +16,14 @@ from objstore.model.objects import Scheme
 from objstore.replication.coding import has_code
 from objstore.replication.domains import can_write, count_by_node
 from objstore.replication.locations import Drives, ShardLocations
+from objstore.storage.drive import is_slow
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["Fallbacks", "attempt_id"]
 
 
 class Fallbacks:
-    """Selects the schemes that the online drives can store and that have not failed recently."""
+    """Selects the schemes that the online drives can store without slow ones, and that have not failed recently."""
 
     def __init__(self, drives: Drives, homes: ShardLocations) -> None:
         self._drives = drives
@@ -40,7 +41,7 @@ class Fallbacks:
         online = (
             slot
             for slot, drive in self._drives.items()
-            if slot not in homes.leaving and not isinstance(drive, OfflineDrive)
+            if slot not in homes.leaving and not (isinstance(drive, OfflineDrive) or is_slow(drive))
         )
         return can_write(scheme, count_by_node(online, homes.nodes).values(), homes.tolerance)
 

@@ -6,6 +6,7 @@ A write may then have happened. Repeating it is safe, because shard names are ne
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from typing import TypeVar
 
@@ -30,18 +31,26 @@ class RemoteDrive:
     """One incarnation of a drive on another node."""
 
     def __init__(
-        self, drive_id: DriveId, peer: BulkClient, framed: FramedBulk | None = None
+        self,
+        drive_id: DriveId,
+        peer: BulkClient,
+        framed: FramedBulk | None = None,
+        *,
+        is_slow: bool = False,
     ) -> None:
         """With `framed`, which the drives of one node share, small reads and writes avoid the bulk connections."""
         self.drive_id = drive_id
         self._peer = peer
         self._framed = framed
+        self.is_slow = is_slow
+        self._turn = asyncio.Lock()
+        """A slow drive gets one call at a time, because the drives of its node share the connections."""
 
     async def ping(self) -> None:
-        await self._call(calls.PING, calls.OfDrive(self.drive_id))
+        await self._call(calls.PING, calls.OfDrive(self.drive_id), size_bytes=0)
 
     async def usage(self) -> DriveUsage:
-        return (await self._call(calls.USAGE, calls.OfDrive(self.drive_id)))[0]
+        return (await self._call(calls.USAGE, calls.OfDrive(self.drive_id), size_bytes=0))[0]
 
     async def write(self, shards: Sequence[NewShard]) -> None:
         request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
@@ -102,7 +111,12 @@ class RemoteDrive:
         if self._framed is not None and size_bytes is not None:
             client = self._framed.client(size_bytes)
         try:
+            if self.is_slow and size_bytes != 0:
+                async with asyncio.timeout(method.timeout_s), self._turn:
+                    return await method.call(self._peer, request, payload)
             return await method.call(client, request, payload)
+        except TimeoutError as error:
+            raise DriveUnavailable("drive did not respond in time", drive=self.drive_id) from error
         except (DriveUnavailable, StorageFull):
             raise
         except (Unavailable, Unsupported) as error:

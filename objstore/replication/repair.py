@@ -52,6 +52,7 @@ from objstore.replication.locations import (
     shard_ids,
 )
 from objstore.storage import BUFFERS, Buffer, Drive, NewShard, ShardHeader
+from objstore.storage.drive import is_slow
 from objstore.storage.format import CHUNK_BYTES
 from objstore.tasks import gather
 
@@ -157,10 +158,12 @@ class BlockRepair:
         return False
 
     def _nearest(self, shards: list[int]) -> list[int]:
-        distance, places = self._distance, self._places
-        if distance is None:
-            return sorted(shards)
-        return sorted(shards, key=lambda s: (distance(place) if (place := places[s]) else 0, s))
+        def rank(shard: int) -> tuple[bool, int]:
+            if (place := self._places[shard]) is None:
+                return False, 0
+            return is_slow(self._drives.get(place)), self._distance(place) if self._distance else 0
+
+        return sorted(sorted(shards), key=rank)
 
     async def _examine(
         self, shard: int, *, is_header_enough: bool = False

@@ -9,12 +9,14 @@ replaced by a handoff drive on the node with the fewest shards of the block, pre
 never lowered. `misplaced` reports shards that ended up on a handoff drive or nowhere, and `strays` reports copies that no record
 will point to.
 
+A drive that is known to be slow is treated like a failed one, until the block cannot become durable without it.
+
 Pure: the driver (`objstore.replication.block_writer`) does the I/O and keeps the time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -63,6 +65,8 @@ class BlockWrite:
         self._spares = list(reversed(spares))
         self._nodes = nodes or {}
         self._zones = zones or {}
+        self._held_back: list[Send] = []
+        self._slow_spares: list[DriveId] = []
         self._failed: list[DriveId] = []
         self._in_flight: dict[Send, None] = {}
         self._slow: set[Send] = set()
@@ -71,14 +75,20 @@ class BlockWrite:
         self._is_lost: bool | None = None
         """Caches `is_lost`, which a successful shard write cannot change."""
 
-    def start(self) -> tuple[Send, ...]:
-        """Return the first writes: each shard to its primary drive, or to a handoff drive if the ring has too few."""
+    def start(self, avoided: Collection[DriveId] = ()) -> tuple[Send, ...]:
+        """Return the first writes: each shard to its primary drive, or to a handoff drive if that is missing or `avoided`."""
         sends = [Send(shard, drive) for shard, drive in enumerate(self._homes)]
+        if avoided:
+            self._held_back = [send for send in sends if send.drive in avoided]
+            sends = [send for send in sends if send.drive not in avoided]
+            self._slow_spares = [drive for drive in self._spares if drive in avoided]
+            self._spares = [drive for drive in self._spares if drive not in avoided]
         self._in_flight.update(dict.fromkeys(sends))
         self._is_lost = None
-        for shard in range(len(self._homes), self._scheme.width):
+        held_back = (send.shard for send in self._held_back)
+        for shard in (*held_back, *range(len(self._homes), self._scheme.width)):
             sends.extend(self._send_to_handoff(shard))
-        return tuple(sends)
+        return (*sends, *(self._use_avoided() if avoided and self.is_lost else ()))
 
     def on_stored(self, send: Send) -> None:
         self._in_flight.pop(send)
@@ -93,7 +103,8 @@ class BlockWrite:
         has_shard = send.shard in self._stored or self._is_in_flight(send.shard)
         if has_shard and not self.is_lost:
             return ()
-        return self._send_to_handoff(send.shard)
+        sends = self._send_to_handoff(send.shard)
+        return (*sends, *self._use_avoided()) if self.is_lost else sends
 
     def on_slow(self) -> tuple[Send, ...]:
         """Return writes to handoff drives for the shards in flight, unless the block is already durable.
@@ -104,7 +115,7 @@ class BlockWrite:
             return ()
         self._slow = set(self._in_flight)
         owed = dict.fromkeys(send.shard for send in self._in_flight)
-        return tuple(
+        return self._use_avoided() + tuple(
             send
             for _ in range(self._tolerance)
             for shard in owed
@@ -182,6 +193,17 @@ class BlockWrite:
 
     def _is_in_flight(self, shard: int) -> bool:
         return any(send.shard == shard for send in self._in_flight)
+
+    def _use_avoided(self) -> tuple[Send, ...]:
+        """Stop avoiding slow drives. A shard that is not on its primary drive may be needed on a slow drive's node."""
+        sends, spares = self._held_back, self._slow_spares
+        self._held_back, self._slow_spares, self._is_lost = [], [], None
+        self._in_flight.update(dict.fromkeys(sends))
+        self._spares += spares
+        for shard in range(self._scheme.width) if spares else ():
+            if self._home(shard) in (None, *self._failed):
+                sends += self._send_to_handoff(shard)
+        return tuple(sends)
 
     def _send_to_handoff(self, shard: int) -> tuple[Send, ...]:
         if not self._spares:

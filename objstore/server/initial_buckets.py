@@ -27,6 +27,7 @@ from objstore.server.request_path import RequestPath
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.ports import Call
 from objstore.storage.layout import foreign_directories, misnamed_directories
+from objstore.survey import responding
 
 __all__ = ["BucketDirectories", "create_configured_buckets"]
 
@@ -105,7 +106,7 @@ class BucketDirectories(Job):
         super().__init__()
         self._path = path
         self._directories = [*map(volume_of, directories)]
-        if any(map(_is_beside_minio, directories)):
+        if any(map(_is_beside_minio, responding(directories))):
             self._directories = []  # MinIO's bucket directories would bring deleted buckets back.
         self._created: set[Path] = set()
         self._misnamed: list[Path] | None = None
@@ -133,12 +134,16 @@ class BucketDirectories(Job):
 
     def _find_misnamed(self) -> list[Path]:
         with suppress(OSError):
-            return [*islice((p for d in self._directories for p in misnamed_directories(d)), 3)]
+            return [
+                *islice(
+                    (p for d in responding(self._directories) for p in misnamed_directories(d)), 3
+                )
+            ]
         return []
 
     def _scan(self) -> dict[Path, bool]:
         found: dict[Path, bool] = {}
-        for directory in self._directories:
+        for directory in responding(self._directories):
             with suppress(OSError):  # The drive monitor reports offline directories.
                 found |= foreign_directories(directory, is_shared=True)
         return found

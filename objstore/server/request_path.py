@@ -11,6 +11,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from objstore import timeouts
 from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.lease import Lease, serving_check
 from objstore.cluster.control.propagating_store import Propagate, PropagatingStore
@@ -27,6 +28,7 @@ from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.replication.block_writer import WriteTimes
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
@@ -150,6 +152,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         stores.rings,
         on_damage=on_damage,
         block_bytes=stores.settings.storage.block_bytes,
+        times=WriteTimes().with_spin_up(timeouts.current.spin_up_s),
         distance=stores.distance,
         cluster_id=cluster_id,
         has_links=has_links,

@@ -42,7 +42,7 @@ def make_workers(
         router,
         page,
         process.metrics,
-        directories=lambda: published_directories(directories),
+        directories=lambda: [one.without_latency() for one in published_directories(directories)],
         forget=backend.writes.forget,
     )
     workers = WorkerGroup(setup)

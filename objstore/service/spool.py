@@ -12,7 +12,7 @@ import os
 import tempfile
 import weakref
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from threading import Lock
@@ -20,11 +20,12 @@ from typing import IO, Final, NamedTuple, TypeVar
 
 import structlog
 
+from objstore import timeouts
 from objstore.lazy_imports import aead, crypto_errors
-from objstore.machine import ThreadPool
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB
 from objstore.replication.body_reader import BodyReader
+from objstore.threads import ThreadCall, Threads
 
 __all__ = ["Spool", "SpoolFile", "SpoolingReader"]
 
@@ -35,7 +36,8 @@ _PAGE_BYTES: Final = _SLOT_BYTES - 16
 """A slot also holds the authentication tag."""
 _PAGES_PER_READ: Final = 8
 _TIMEOUT_S: Final = 10.0
-_THREADS: Final = ThreadPool(4, thread_name_prefix="spool")
+_THREADS: Final = 4
+"""For each directory, so that a hung drive holds none that the others need."""
 
 _log = structlog.get_logger("objstore.http")
 
@@ -58,7 +60,8 @@ class _Page(NamedTuple):
 class _OpenFile:
     """One file with its own key. It is closed when no page refers to it."""
 
-    def __init__(self, directory: Path | None) -> None:
+    def __init__(self, directory: Path | None, threads: Threads) -> None:
+        self.threads = threads
         self._directory = directory
         self._file: IO[bytes] | None = None
         self._opening = Lock()
@@ -85,28 +88,38 @@ class _OpenFile:
 class SpoolFile:
     """The file that the uploads share. After an error, they continue in the next directory."""
 
-    def __init__(self, directories: Sequence[Path] = ()) -> None:
-        """Without directories, the file is in the system's temporary directory."""
+    def __init__(
+        self, directories: Sequence[Path] = (), healthy: Callable[[], Collection[Path]] = tuple
+    ) -> None:
+        """Without directories, the file is in the system's temporary directory. `healthy` returns the preferred ones."""
+        self._healthy = healthy
         self._directories = deque[Path | None](directories) or deque([None])
+        self._threads = {one: Threads(_THREADS, "spool") for one in self._directories}
         self._current: Callable[[], _OpenFile | None] = lambda: None
 
     async def write(self, data: bytes) -> list[_Page]:
         """Store whole pages, and return them. Return none if no directory takes them."""
         for _ in range(len(self._directories)):
+            healthy = self._threads.keys() & self._healthy()
+            while healthy and self._directories[0] not in healthy:
+                self._move_on()
             if (file := self._current()) is None:
-                file = _OpenFile(self._directories[0])
+                file = _OpenFile(self._directories[0], self._threads[self._directories[0]])
                 self._current = weakref.ref(file)
             pages = [file.new_page() for _ in range(len(data) // _PAGE_BYTES)]
             try:
-                await _in_thread(partial(_write, pages, data))
+                await _in_thread(file, partial(_write, pages, data))
             except OSError as error:
                 _log.debug("spool_failed", error=str(error))
                 if self._current() is file:
-                    self._directories.rotate(-1)
-                    self._current = lambda: None
+                    self._move_on()
             else:
                 return pages
         return []
+
+    def _move_on(self) -> None:
+        self._directories.rotate(-1)
+        self._current = lambda: None
 
 
 class Spool:
@@ -140,7 +153,7 @@ class Spool:
             return data
         pages = [self._pages.popleft() for _ in range(min(len(self._pages), _PAGES_PER_READ))]
         try:
-            return await _in_thread(lambda: b"".join(page.read() for page in pages))
+            return await _in_thread(pages[0].file, lambda: b"".join(page.read() for page in pages))
         except (OSError, crypto_errors.InvalidTag) as error:
             raise DriveUnavailable("the temporary file of an upload cannot be read") from error
         finally:
@@ -191,7 +204,8 @@ def _free(pages: Iterable[_Page]) -> None:
         page.file.free.append(page.slot)
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread(file: _OpenFile, work: Callable[[], T]) -> T:
     """Raises `TimeoutError`, which is an `OSError`, for a hung drive."""
-    async with asyncio.timeout(_TIMEOUT_S):
-        return await asyncio.get_running_loop().run_in_executor(_THREADS, work)
+    file.threads.submit(call := ThreadCall(work))
+    async with asyncio.timeout(_TIMEOUT_S + timeouts.current.spin_up_s):
+        return await call.future

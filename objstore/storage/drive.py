@@ -25,7 +25,15 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
-__all__ = ["Drive", "DriveIdentity", "DriveUsage", "NamePage", "ShardLink", "TrashReport"]
+__all__ = [
+    "Drive",
+    "DriveIdentity",
+    "DriveUsage",
+    "NamePage",
+    "ShardLink",
+    "TrashReport",
+    "is_slow",
+]
 
 _BLOCK_BYTES: Final = 4 * MIB
 
@@ -92,6 +100,11 @@ class NamePage(msgspec.Struct, frozen=True, array_like=True):
     names: tuple[str, ...]
     cursor: bytes = b""
     """Continues the listing; empty on the last page."""
+
+
+def is_slow(drive: Drive | None) -> bool:
+    """Return whether requests should do without a drive if they can. Only a drive that is judged has the attribute."""
+    return getattr(drive, "is_slow", False)
 
 
 class Drive(Protocol):

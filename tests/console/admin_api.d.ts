@@ -211,6 +211,7 @@ declare namespace Api {
     is_full: boolean;
     mark: string;
     next_step: string;
+    slowness: string;
   };
   type Error = {
     code: string;

@@ -80,6 +80,7 @@ CASES = [
     ("AuditLogFailing", 3, {"objstore_audit_dropped_records_total": "0 0 1 1"}),
     ("AuditLogFailing", 3, {"objstore_audit_write_errors_total": "0 0 1 1"}),
     ("DriveOffline", 70, drive("0x99", up="0x99", size_bytes="0x99", reserve_bytes="0x99")),
+    ("DriveSlow", 6, {"objstore_drive_slow": "1x9"}),
     ("DriveErrors", 3, {"objstore_drive_errors": "0 0 1 1"}),
     ("DriveFull", 6, drive("60x9")),
     ("DriveFull", 6, drive("900x9", inodes="100x9", free_inodes="0x9")),

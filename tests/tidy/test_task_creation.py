@@ -6,6 +6,7 @@ import re
 
 UNOWNED = re.compile(r"loop(\(\))?\.create_task\(|ensure_future\(|\bThread\(")
 ALLOWED = {
+    "threads that may never return from a hung drive": ["survey"],
     "the supervisor": ["tasks"],
     "one call or request, whose caller receives the error": [
         "admin/api",

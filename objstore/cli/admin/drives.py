@@ -41,6 +41,8 @@ def drive_lines(cluster: api.Cluster, *, with_ids: bool = False) -> Iterator[str
             state = "retired"
         elif not one.is_up or one.is_full:
             state = f"FULL (space or inodes): {state}" if one.is_up else f"OFFLINE: {one.cause}"
+        elif one.slowness:
+            state = f"SLOW: {one.slowness}; {state}"
         yield f"{(one.drive_id or one.slot) if with_ids else ''}  {one.directory}  {state}"
         if one.next_step:
             yield f"    {one.next_step}"

@@ -23,6 +23,7 @@ from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.sqlite.ballast import SUFFIX
+from objstore.survey import hangs
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
@@ -144,7 +145,7 @@ class ControlReplica:
 
     def close(self) -> None:
         """Close the file. If a write is pending, return at once because it may hang; the writer thread closes the file later."""
-        if self.is_idle:
+        if self.is_idle and not hangs(self._path):
             self._writer.close(checkpoint=True)
         else:
             self._thread.submit(lambda: self._writer.close(checkpoint=False))

@@ -148,7 +148,7 @@ class LocalScrub:
             async with asyncio.timeout(_TIMEOUT_S):
                 await drive.ping()
                 try:
-                    return await asyncio.to_thread(_with_file, site.directory, read)
+                    return await drive.run(lambda: _with_file(site.directory, read))
                 finally:
                     await drive.ping()  # What a failed or emptied drive returns is not damage.
         except TimeoutError as error:

@@ -39,6 +39,7 @@ __all__ = [
     "no_response",
     "problems_in",
     "shared_settings",
+    "slow_drives",
 ]
 
 T = TypeVar("T")
@@ -203,10 +204,22 @@ def problems_in(conditions: Mapping[str, NodeCondition]) -> list[Problem]:
     return [*problems, *_differences(conditions)]
 
 
+async def slow_drives(inventory: DriveInventory) -> list[Problem]:
+    return [
+        Problem(
+            name="slow-drive",
+            text=f"drive {one.path} is slow: {one.slowness}. {inventory.next_step(one)}".rstrip(),
+            nodes=(one.address,) if one.address else (),
+        )
+        for one in inventory.counted()
+        if one.slowness
+    ]
+
+
 async def drive_problems(inventory: DriveInventory) -> list[Problem]:
-    """Name the drives of all nodes that are offline, full, or retired but not yet empty."""
+    """Name the drives of all nodes that are slow, offline, full, or retired but not yet empty."""
     await inventory.work()
-    found, unreached = [], defaultdict(list)
+    found, unreached = await slow_drives(inventory), defaultdict(list)
     for drive in inventory.counted():
         if not drive.is_node_up:
             unreached[drive.address].append(drive.path)

@@ -55,6 +55,7 @@ from objstore.service.registry import BUCKETS
 from objstore.storage.layout import CLUSTER_SECRET_NAME, IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.system import System
+from objstore.survey import HANGS, hangs, responding
 
 __all__ = [
     "DriveOwner",
@@ -114,8 +115,8 @@ def owner_of(directories: Sequence[Path], address: str = "") -> DriveOwner:
 
 def require_readable(directories: Sequence[Path]) -> None:
     """Raise `StartupError` if no directory can be read, because such a node must not count as blank in a bootstrap. Blocks."""
-    causes = []
-    for directory in directories:
+    causes = [f"{at} cannot be read: {HANGS}" for at in filter(hangs, directories)]
+    for directory in responding(directories):
         try:
             with suppress(FileNotFoundError):
                 (directory / IDENTITY_NAME).read_bytes()

@@ -107,7 +107,7 @@ class NodeHost(ReplicaHost):
     def _show_healthy(self) -> None:
         """Publish which replica stores (catalog files) are allowed to serve local reads.
 
-        A store is excluded if it has failed, hangs, or awaits replacement because of damage. A full drive does not exclude it.
+        A store is excluded if it has failed, hangs, is slow, or awaits replacement. A full drive does not exclude it.
         """
         self.board.show(
             [
@@ -115,6 +115,7 @@ class NodeHost(ReplicaHost):
                 for store in self.stores
                 if store.failure is None
                 and store not in self._hanging
+                and store.replica not in self._avoided
                 and not self._is_condemned(store.replica)
             ]
         )

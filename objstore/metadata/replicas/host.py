@@ -94,6 +94,7 @@ class ReplicaHost:
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         """For each partition whose leadership transfer is ready, the target replica. It has caught up and can be made leader."""
         self._hanging: set[ReplicaStore] = set()
+        self._avoided: set[ReplicaId] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
         self._low_remote: frozenset[ReplicaId] = frozenset()
@@ -223,6 +224,15 @@ class ReplicaHost:
 
     def _offline(self, replicas: Collection[ReplicaId]) -> tuple[ReplicaId, ...]:
         return tuple(replica for replica in replicas if replica not in self._stores)
+
+    def avoid(self, slow: Collection[ReplicaId], healthy: Iterable[ReplicaId]) -> None:
+        """Keep the replicas on slow or hung drives from leading, provided that each of their partitions has a healthy voter."""
+        others = set(healthy) if slow else set()
+        self._avoided = {
+            replica
+            for replica in slow
+            if all(others.intersection(self._voters[p].voters) for p in self.voted_by(replica))
+        }
 
     def hangs(self, store: Store) -> None:
         """Record that a read of a replica store hangs. That store may not lead until `suspect_s` after the read returns."""
@@ -495,13 +505,14 @@ class ReplicaHost:
         """Return the replica stores whose drives are stalled, because a read hangs or a write takes too long.
 
         If most drives are slow, the machine is assumed to be overloaded. A slow write then marks a drive as stalled only if that
-        drive had already stalled recently.
+        drive had already stalled recently, or the drive judge avoids it.
         """
         now = monotonic()
         before = now - timeouts.current.stall_s - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
         known = {s for s in self.stores if now < self._suspect_until.get(s.replica, 0.0)}
         are_many = 2 * len(slow | known) > len(self._stores)
+        known |= {store for store in slow if store.replica in self._avoided}
         return self._hanging | (slow & known if are_many else slow)
 
     def _reject_if_full(self) -> None:
@@ -536,7 +547,9 @@ class ReplicaHost:
         store.fail_waiting()
 
     def _may_lead(self) -> set[ReplicaId]:
-        return {replica for replica in self._usable() if not self._is_condemned(replica)}
+        return {
+            replica for replica in self._usable() - self._avoided if not self._is_condemned(replica)
+        }
 
     def _usable(self) -> set[ReplicaId]:
         now = monotonic()

@@ -60,6 +60,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
+from objstore.survey import hangs
 from objstore.tasks import wait_for_event
 
 __all__ = ["ReplicaStore"]
@@ -219,6 +220,8 @@ class ReplicaStore:
         self._queue.release()
         self._commands.queue_batch()
         self._queue.put(None)
+        if hangs(self.path):
+            return
         if self._thread.is_alive():
             await asyncio.to_thread(self._thread.join, 5.0)
         self.copies.close()

@@ -119,6 +119,9 @@ class ClusterBackend(Backend):
     def replica_host(self) -> ReplicaHost:
         return self.node.host
 
+    def cluster_drives(self) -> ClusterDrives:
+        return self.drives
+
     def replica_statistics(self) -> ReplicaStatistics:
         return self.node.host.statistics(self.node.host.remote_in_service())
 

@@ -18,7 +18,7 @@ from objstore.drives.space_meter import SpaceMeter
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
 from objstore.jobs.rebalance_progress import lack_of_space
-from objstore.membership.health.diagnosis import Diagnosis, Problem
+from objstore.membership.health.diagnosis import Diagnosis, Problem, slow_drives
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.health import Readiness
@@ -32,6 +32,7 @@ from objstore.service.writes_in_flight import WritesInFlight
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
+    from objstore.drives.cluster_drives import ClusterDrives
     from objstore.drives.mark_out import DriveMarkOutJob
     from objstore.membership.control.serving_leases import ServingLeases
     from objstore.membership.health.fault_tolerance import ToleranceHandler
@@ -82,7 +83,11 @@ class Backend(Stores, ABC):
             return [Problem(name="rebalance", text=text)] if text else []
 
         return HealthChecks(
-            problems={"the server": Diagnosis(readiness).problems, "the rebalance": rebalance},
+            problems={
+                "the server": Diagnosis(readiness).problems,
+                "the rebalance": rebalance,
+                "the drives": lambda: slow_drives(self.inventory),
+            },
             fault_tolerance=self.tolerance_handler().report,
         )
 
@@ -105,6 +110,9 @@ class Backend(Stores, ABC):
 
     def replica_host(self) -> ReplicaHost | None:
         """Return None if the catalog has no replicas."""
+        return None
+
+    def cluster_drives(self) -> ClusterDrives | None:
         return None
 
     def replica_statistics(self) -> ReplicaStatistics:

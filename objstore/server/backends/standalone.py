@@ -34,6 +34,7 @@ from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.timed_system import TimedSystem
 from objstore.storage.trash_lock import lock_folder
+from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
@@ -70,7 +71,9 @@ async def _exclude_commands(process: Process, paths: Sequence[Path]) -> ExitStac
     Such a command locks the `shards` folders too. That tells it from another server, which is an error.
     """
     kind = fcntl.LOCK_NB | (fcntl.LOCK_SH if process.mode is Mode.SERVER else fcntl.LOCK_EX)
-    folders = await asyncio.to_thread(lambda: {path.resolve() / SHARDS_NAME for path in paths})
+    folders = await asyncio.to_thread(
+        lambda: {path.resolve() / SHARDS_NAME for path in responding(paths)}
+    )
     step = process.readiness.step
     while True:
         with ExitStack() as locks:
@@ -112,7 +115,7 @@ async def _open_directories(
 
 def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:
     """Stop if files of another user keep the catalog from opening. A minority of its replicas is only logged."""
-    foreign = foreign_files(paths)
+    foreign = foreign_files(responding(paths))
     if is_replicated and 2 * len(foreign) < len(paths):
         for directory, cause in foreign.items():
             _log.error("files_of_others", directory=str(directory), cause=cause)

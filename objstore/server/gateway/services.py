@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import Executor
 from functools import partial
+from pathlib import Path
 
 from objstore.api.pipeline import Handler
 from objstore.cluster.control.store import ControlStore
@@ -73,6 +74,7 @@ from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.path import WritePath
 from objstore.storage.layout import TMP_NAME
+from objstore.storage.posix_drive import PosixDrive
 
 __all__ = ["Services"]
 
@@ -161,10 +163,15 @@ class Services:
     ) -> tuple[object, ...]:
         """Return the services that read or store object data."""
         keys, hash_pool = self.data_keys, self.hash_pool
+
+        def healthy() -> list[Path]:
+            local = (drive for drive in data.drives.values() if isinstance(drive, PosixDrive))
+            return [d.directory / TMP_NAME for d in local if not (d.is_slow or d.is_suspended)]
+
         self.ingest = ingest = Ingest(
             data,
             self.compression,
-            SpoolFile([directory / TMP_NAME for directory in settings.storage.dirs]),
+            SpoolFile([one.absolute() / TMP_NAME for one in settings.storage.dirs], healthy),
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )

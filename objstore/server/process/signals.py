@@ -10,15 +10,19 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
+from threading import Timer
 from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.server.process.terminal import StartTerminal
+from objstore.survey import hangs, log_late_directories, survey
 
-__all__ = ["EXIT_IN_ORDER", "ShutdownSignals"]
+__all__ = ["EXIT_IN_ORDER", "ShutdownSignals", "leave_hung_drives"]
 
 EXIT_IN_ORDER: Final = 0
 UNDO_S: Final = 5.0
@@ -26,6 +30,17 @@ UNDO_S: Final = 5.0
 _SIGNALLED: Final = 128
 
 _log = structlog.get_logger("objstore.serve")
+
+
+async def leave_hung_drives(directories: Sequence[Path], exit_code: int) -> None:
+    """Make the shutdown skip hung drives, and limit its wait for their threads. Every acknowledged write is durable already."""
+    if len(directories) > 1:
+        await asyncio.to_thread(survey, directories, needed=1)
+        log_late_directories()
+    if any(map(hangs, directories)):
+        timer = Timer(timeouts.current.survey_s, os._exit, [exit_code])
+        timer.daemon = True
+        timer.start()
 
 
 class ShutdownSignals:

@@ -48,6 +48,7 @@ async def open_cluster_stores(
     process.stack.push_async_callback(catalog.close)
     await process.start(catalog.follow)
     drives = ClusterDrives(context.cluster_id, peers.others, peers.watch, directories.drives)
+    directories.judge.cluster = drives
     await peers.first_contact(_FIRST_CONTACT_S)
     await drives.poll()
     await process.start(drives.follow)

@@ -18,6 +18,7 @@ from typing import Final
 
 import structlog
 
+from objstore import timeouts
 from objstore.api.app import NodeApp
 from objstore.clock import SystemClock
 from objstore.jobs.clock_guard import TRUSTED_TIME
@@ -86,6 +87,8 @@ async def _run(
         assignment = await ASSIGNMENT.call(link, None)
         settings = assignment.settings
         configure_logs(settings.log)
+        if settings.storage.drive_sleep:
+            timeouts.allow_spin_up()
         BUDGET.set(plan_memory(settings))
         process = Process(stack, SystemClock(), Metrics(), Readiness())
         process.supervise_tasks()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import tempfile
+import threading
 
 import pytest
 
@@ -14,6 +16,27 @@ from objstore.service.spool import Spool, SpoolFile
 
 async def drained(spool):
     return b"".join([await spool.take() for _ in iter(lambda: len(spool), 0)])
+
+
+def test_hung_directory_holds_no_thread_of_the_others(tmp_path, monkeypatch):
+    hung, released, create = tmp_path / "hung", threading.Event(), tempfile.TemporaryFile
+    healthy = [hung, tmp_path]
+    spools = SpoolFile([*healthy], lambda: healthy)
+
+    def create_or_hang(**options):
+        assert options["dir"] != hung or released.wait(600)
+        return create(**options)
+
+    async def story():
+        stuck = asyncio.gather(*(spools.write(bytes(70_000)) for _ in range(8)))
+        await asyncio.sleep(0)
+        healthy.remove(hung)
+        assert await spools.write(bytes(70_000))
+        released.set()
+        assert all(await stuck)
+
+    monkeypatch.setattr(tempfile, "TemporaryFile", create_or_hang)
+    asyncio.run(story())
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -22,6 +22,8 @@ export function DriveCell({ drive, number, ring, places }) {
   const { slot, directory, is_up: isUp, cause, size_bytes: size, free_bytes: free, errors } = drive;
   const shards = places?.blocks.flatMap((block) => block.shards).filter((shard) => shard.slot === slot) ?? [];
   const bad = shards.filter(({ state }) => state !== "good").length;
+  const online = drive.slowness ? "slow" : "up";
+  const state = isUp ? online : "down";
   const room = [
     h("progress", { value: size - free, max: size || 1, "aria-label": t("drive.used") }),
     h("p", { class: "quiet" }, t("drive.room", { free: formatBytes(free), size: formatBytes(size) })),
@@ -33,10 +35,11 @@ export function DriveCell({ drive, number, ring, places }) {
       "header",
       null,
       h("strong", null, t("drive", { number })),
-      h("span", { class: `state ${isUp ? "good" : "bad"}` }, t(isUp ? "drive.up" : "drive.down")),
+      h("span", { class: `state ${state === "up" ? "good" : "bad"}` }, t(`drive.${state}`)),
     ),
     h("code", null, h(Name, null, directory)),
     isUp ? room : cause && h("p", { class: "bad" }, said(cause)),
+    drive.slowness && h("p", { class: "bad" }, said(drive.slowness)),
     drive.next_step && h("p", null, said(drive.next_step)),
     h(Strip, { ring, slot, places }),
     errors > 0 && h("p", { class: "bad" }, t("drive.errors", { count: errors })),

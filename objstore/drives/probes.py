@@ -1,0 +1,68 @@
+"""Speed probes. They give every drive and link the same work, so that idle and avoided ones can be compared too."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from objstore.model.errors import ObjstoreError
+from objstore.model.limits import KIB, MIB
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import BulkMethod
+from objstore.storage.layout import TMP_NAME
+from objstore.storage.posix_drive import PosixDrive
+from objstore.survey import time_test_file
+
+__all__ = ["ECHO", "probe_drive", "probe_link"]
+
+ECHO: Final = BulkMethod[None, None]("link.echo", 10.0, is_control=True)
+"""Returns its payload. As a control method, it does not wait behind shards."""
+_ECHO_BYTES: Final = 512 * KIB
+_ECHO_S_MAX: Final = 3.0
+_ROUND_TRIPS: Final = 10
+"""What TCP's slow start needs for an echo. They are not counted, so that a distant node is not slow."""
+_DISTANCE_S_MAX: Final = 0.04
+"""A longer round trip is taken for the queue of a narrow link or of a busy node, and is excused only once."""
+_LINK_COST_MIN: Final = 0.001
+_FREE_BYTES_MIN: Final = 16 * MIB
+
+
+async def probe_drive(drive: PosixDrive) -> float:
+    """Return the seconds per MiB, including what else the drive has written meanwhile, or 0 after an error."""
+
+    def measure(size_bytes: int) -> float:
+        before = drive.writes.moved_bytes
+        took_s = time_test_file(drive.directory / TMP_NAME, size_bytes)
+        return took_s * MIB / (2 * MIB + drive.writes.moved_bytes - before)
+
+    with suppress(ObjstoreError, OSError):
+        has_space = (await drive.usage()).takes(_FREE_BYTES_MIN)
+        return await drive.run(lambda: measure(MIB if has_space else 0))
+    return 0.0
+
+
+async def probe_link(peers: Sequence[RemoteNode]) -> float:
+    """Return the seconds per MiB to the better of two other nodes. With only one, either end could be at fault."""
+    if len(peers) <= 1:
+        return _LINK_COST_MIN
+    return min(await asyncio.gather(*map(_echo, random.sample(peers, 2))))
+
+
+async def _echo(peer: RemoteNode) -> float:
+    clock = asyncio.get_running_loop().time
+
+    async def timed(size_bytes: int) -> float:
+        begun_s = clock()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ECHO_S_MAX):
+                await ECHO.call(peer, None, [bytes(size_bytes)])
+        return clock() - begun_s
+
+    with suppress(ObjstoreError):  # The failure detector judges a node that does not respond.
+        round_trip_s = min([await timed(0) for _ in range(2)])
+        excused_s = round_trip_s + _ROUND_TRIPS * min(round_trip_s, _DISTANCE_S_MAX)
+        return max(_LINK_COST_MIN, await timed(_ECHO_BYTES) - excused_s)
+    return _LINK_COST_MIN

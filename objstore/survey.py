@@ -1,0 +1,106 @@
+"""The survey of the data directories, before a server's start and before its shutdown.
+
+Those steps use one directory after the other, so a hung one would stop them. The survey tries all at once, each on a thread that
+may never return. Until it does, `hangs` is true for everything in that directory, and the process must not touch it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from threading import Thread
+from time import monotonic
+from typing import Final
+
+from objstore import machine, timeouts
+
+__all__ = [
+    "HANGS",
+    "await_filesystem",
+    "hangs",
+    "log_late_directories",
+    "responding",
+    "survey",
+    "time_test_file",
+]
+
+HANGS: Final = "drive hangs"
+_SLOWEST_FACTOR: Final = 3
+_late: Final[dict[Path, Thread]] = {}
+_left_out: Final[set[Path]] = set()
+
+
+def survey(directories: Sequence[Path], *, needed: int) -> None:
+    """Find the directories that take much longer than the others. They count as hung if `needed` others respond. Blocks."""
+    begun_s, slowest_s, ended = monotonic(), 0.0, SimpleQueue[Path]()
+    threads = {
+        path: Thread(target=_try, args=(path, ended), name="survey", daemon=True)
+        for path in map(Path.absolute, directories)
+        if path not in _late_directories()
+    }
+    with suppress(Empty, RuntimeError):  # The deadline, or a limit on threads.
+        for thread in threads.values():
+            thread.start()
+        while threads:
+            until_s = begun_s + timeouts.current.survey_s + _SLOWEST_FACTOR * slowest_s
+            del threads[ended.get(timeout=max(0.0, until_s - monotonic()))]
+            slowest_s = monotonic() - begun_s
+    if all(thread.ident for thread in threads.values()):
+        _late.update(threads)
+    if len(directories) - len(late := _late_directories()) >= needed:
+        _left_out.update(late)
+
+
+def _late_directories() -> list[Path]:
+    """Return the directories that have not responded to a survey yet."""
+    return [path for path, thread in tuple(_late.items()) if thread.is_alive()]
+
+
+def log_late_directories() -> None:
+    import structlog  # noqa: PLC0415 - keeps `healthcheck` fast
+
+    for path in _late_directories():
+        effect = "continuing without it" if hangs(path) else "waiting, because too few others work"
+        structlog.get_logger("objstore.drives").warning(
+            "directory_hangs", directory=str(path), effect=effect
+        )
+
+
+def hangs(path: Path) -> bool:
+    return any(path.absolute().is_relative_to(at) for at in _late_directories() if at in _left_out)
+
+
+def responding(directories: Iterable[Path]) -> list[Path]:
+    return [directory for directory in directories if not hangs(directory)]
+
+
+def await_filesystem(directory: Path) -> None:
+    """Block while a filesystem is frozen or its server does not respond. Change nothing."""
+    with suppress(OSError, ValueError):
+        os.statvfs(directory)
+        (directory / ".objstore-absent").rmdir()  # Linux waits for write access before the lookup.
+
+
+def time_test_file(folder: Path, size_bytes: int) -> float:
+    """Return how long it takes to write an unnamed file, sync it, and read it from the drive. Raises `OSError`."""
+    from tempfile import TemporaryFile  # noqa: PLC0415 - keeps `healthcheck` fast
+
+    data, begun_s = os.urandom(size_bytes), monotonic()  # A filesystem could compress zeros.
+    with TemporaryFile(dir=folder, buffering=0) as file:
+        file.write(data)
+        machine.sync_content(file.fileno())
+        machine.forget_pages(file.fileno())
+        os.pread(file.fileno(), size_bytes, 0)
+        return monotonic() - begun_s
+
+
+def _try(directory: Path, ended: SimpleQueue[Path]) -> None:
+    await_filesystem(directory)
+    with suppress(OSError, ValueError):  # The later steps report errors.
+        for store in (directory, directory / ".objstore.sys"):
+            if (store / "objstore-drive.json").exists():
+                time_test_file(store / "tmp", 1)
+    ended.put(directory)
