@@ -16,8 +16,7 @@ fault takes the whole drive out of service immediately: its shards, its catalog 
 A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, it is kept, and it serves
 requests while its drive is online.
 
-A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at the
-same time, the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
+Slow and hung drives are the subject of `judge`.
 """
 
 from __future__ import annotations
@@ -45,7 +44,6 @@ from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.labels import DriveLabel, misplacement, read_labels
 from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.metadata.replicas.trust import is_damage, is_failure
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -54,9 +52,9 @@ from objstore.model.names import DriveId
 from objstore.sqlite.file import NO_SPACE, descriptors_of
 from objstore.storage.headroom import usage_of
 from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
-from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
+from objstore.survey import HANGS, await_filesystem, hangs
 from objstore.tasks import shielded, supervise, until_tick
 from objstore.threads import ThreadCall, Threads
 
@@ -64,7 +62,6 @@ __all__ = [
     "DriveMonitor",
     "DriveState",
     "check_directory",
-    "suspend_hung_drives",
     "verify_writable",
 ]
 
@@ -90,7 +87,6 @@ RETRY_TIMEOUT_S: Final = 12.0
 A catalog that is corrupt or may have lost writes is discarded only once the other drives hold all committed log entries. If the
 wait times out, the catalog is kept.
 """
-GUARD_EVERY_S: Final = 0.2
 PROBE_NAME: Final = "objstore-probe"
 _OTHER_DRIVE: Final = "it holds another drive of this node: restart the node to use it"
 _log = structlog.get_logger("objstore.drives")
@@ -105,6 +101,7 @@ class DriveState(Enum):
     ANOTHER = "directory was replaced: is its drive mounted?"
     DAMAGED = "drive identity file is missing or belongs to another drive"
     NO_CATALOG = "its catalog files are missing"
+    HUNG = HANGS
     READ_ONLY = "read-only"
     FAILING = "its filesystem is failing"
 
@@ -194,17 +191,14 @@ class DriveMonitor:
         """The last recovery error that was logged for each directory, so that the same error is not logged at every poll."""
 
     async def run(self) -> None:
-        data_dirs = self._dirs.listed
-        guard = partial(suspend_hung_drives, self._in_service, len(data_dirs))
-        await supervise(guard, *(partial(self._watch, data_dir) for data_dir in data_dirs))
+        await supervise(*(partial(self._watch, data_dir) for data_dir in self._dirs.listed))
 
     async def _watch(self, data_dir: DataDirectory) -> None:
         thread = Threads(1, f"watch {data_dir.directory.name}")
         previous, count = _Health(DriveState.FINE), 0
         try:
             while True:
-                growth_bytes = self._replicas.growth_bytes(data_dir.drive_id)
-                health = await _in_thread(thread, partial(self._check, data_dir, growth_bytes))
+                health = await self._timed_check(thread, data_dir, previous)
                 self._replicas.limit(data_dir.drive_id, lacks_room=health.lacks_room)
                 count = count + 1 if health == previous else 1
                 previous = health
@@ -217,6 +211,8 @@ class DriveMonitor:
                 elif health.stranger is not None:
                     await self._try(data_dir, partial(self._identify, health.stranger))
                 elif (step := await self._recovery_step(data_dir, health.state, count)) is not None:
+                    # A hung drive must block its own thread, and not the recovery of the others.
+                    await _in_thread(thread, partial(await_filesystem, data_dir.directory))
                     await self._try(data_dir, step)
                 await self._record_suspect(data_dir)
                 is_near_reserve = health.is_near_reserve or (
@@ -227,6 +223,22 @@ class DriveMonitor:
         finally:
             thread.close(cancels=True)
 
+    async def _timed_check(
+        self, thread: Threads, data_dir: DataDirectory, last: _Health
+    ) -> _Health:
+        check = partial(self._check, data_dir, self._replicas.growth_bytes(data_dir.drive_id))
+        if (drive := data_dir.drive) is None:
+            return await _in_thread(thread, check)
+        if last.state is DriveState.FINE and not last.lacks_room and self._dirs.is_asleep():
+            with contextlib.suppress(DriveUnavailable):
+                await drive.ping()  # Unlike a read, it does not even change an access time.
+                return last
+        drive.checks.begin(monotonic())
+        try:
+            return await _in_thread(thread, check)
+        finally:
+            drive.checks.end(monotonic())
+
     def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
         """Check a data directory's health, and whether it has space for its catalog to grow by `growth_bytes`. May block."""
         state = check_directory(data_dir)
@@ -234,6 +246,7 @@ class DriveMonitor:
             state is DriveState.FINE
             and data_dir.drive is not None
             and monotonic() >= data_dir.probe_at
+            and not self._dirs.is_asleep()
         ):
             state = _probe(data_dir)
         try:
@@ -304,9 +317,6 @@ class DriveMonitor:
         return await self._replicas.can_do_without(
             data_dir.drive_id, retry_timeout_s=retry_timeout_s
         )
-
-    def _in_service(self) -> list[PosixDrive]:
-        return [one.drive for one in self._dirs.listed if one.drive is not None]
 
     def _take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         failure = DriveUnavailable(cause, drive=data_dir.path)
@@ -434,31 +444,6 @@ class DriveMonitor:
         )
 
 
-async def suspend_hung_drives(
-    in_service: Callable[[], Sequence[PosixDrive]], drives_count: int
-) -> None:
-    """Make requests to a hung drive fail immediately until the drive responds again. Runs until cancelled.
-
-    The exception is when at least two drives, and more than a third of the node's `drives_count` drives, hang at once. Requests
-    then wait for the drives instead of failing.
-    """
-    lag = SchedulingLag()
-    while True:
-        drives = in_service()
-        limit_s = timeouts.current.stall_s + lag.allowance_s(monotonic())
-        hanging = [drive for drive in drives if drive.stalled_s > limit_s]
-        are_many = len(hanging) > max(1, drives_count // 3)
-        for drive in drives:
-            if drive.is_suspended:
-                if drive.resume(waits=are_many):
-                    _log.info("drive_goes_on", drive=drive.drive_id)
-            elif drive in hanging and not are_many:
-                _log.warning("drive_hangs", drive=drive.drive_id)
-                drive.suspend("drive hangs")
-        is_active = any(drive.stalled_s or drive.is_suspended for drive in drives)
-        await lag.sleep(until_tick(GUARD_EVERY_S if is_active else timeouts.current.stall_s / 2))
-
-
 def check_directory(data_dir: DataDirectory) -> DriveState:
     """Return the state of a data directory, such as healthy, wiped or missing. This call blocks if the drive hangs."""
     try:
@@ -469,6 +454,8 @@ def check_directory(data_dir: DataDirectory) -> DriveState:
 
 def _state(data_dir: DataDirectory) -> DriveState:
     directory = data_dir.directory
+    if hangs(directory):
+        return DriveState.HUNG
     if not _exists(volume_of(directory)):
         return DriveState.MISSING
     is_same = same_directory(directory, data_dir.device, data_dir.inode)

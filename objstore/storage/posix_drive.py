@@ -23,9 +23,10 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from objstore import tracing
+from objstore import timeouts, tracing
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity, DriveUsage, NamePage, ShardLink, TrashReport
@@ -36,6 +37,7 @@ from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
 from objstore.storage.trash_lock import lock_for_purge
+from objstore.storage.verdict import DriveReport
 from objstore.threads import ThreadCall, Threads
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
@@ -43,17 +45,20 @@ __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
-_HUNG_S: Final = 30.0
+_CHECK_GRACE_S: Final = 5.0
+"""A shorter health check is no stall, because no request waits for it."""
 _PROBE_WAIT_S: Final = 30.0
 _TRASH_STEP_FILES: Final = 1_000
 """The files of the trash that one call on a drive thread handles."""
 _IDLE_S: Final = 5.0
-"""The interval, in seconds, of a drive's maintenance timer. The timer closes idle shard files and fails timed-out reads."""
+"""The interval, in seconds, of a drive's maintenance timer. The timer closes idle shard files and fails timed-out calls."""
 _READ_INTERVALS_MAX: Final = 6
 """The timeout for shard reads, counted in 5-second ticks of the drive's maintenance timer.
 
 All reads share that timer, because a separate timer for each read would add 5% to the CPU time of a 300 KiB GET.
 """
+_OTHER_INTERVALS_MAX: Final = 60
+"""The same for all other calls, which may handle thousands of files."""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
@@ -90,13 +95,19 @@ class PosixDrive:
         self._lock_fd = lock_fd
         self._threads = Threads(threads, f"drive-{identity.drive_id}")
         self._threads_count = threads
+        self._status_thread = Threads(1, f"status-{identity.drive_id}")
+        self.is_slow = False
+        self.report = DriveReport()
         self._is_closed = False
         self._suspension = ""
         self._suspensions_count = 0
-        self._reads, self._writes = Flow(), Flow()
-        self._waiting: dict[ThreadCall[Any], Flow] = {}
-        self._read_intervals: dict[ThreadCall[Any], int] = {}
-        """For each pending read, how many ticks of the drive's maintenance timer it has waited."""
+        self.reads, self.writes, self._others = Flow(), Flow(), Flow()
+        self.checks = Flow()
+        """The health checks of the drive monitor, which run on its own thread."""
+        self._waiting: dict[ThreadCall[Any], tuple[Flow, int]] = {}
+        """The flow and the size of each pending call."""
+        self._intervals: dict[ThreadCall[Any], int] = {}
+        """For each pending call, how many ticks of the drive's maintenance timer it has waited."""
         self._maintenance_timer: asyncio.TimerHandle | None = None
 
     @classmethod
@@ -155,10 +166,11 @@ class PosixDrive:
         With `cancels=False`, queued operations still run, so their callers get a result or an error instead of a cancellation.
         """
         self._is_closed = True
-        if self._maintenance_timer is not None and not self._reads.pending:
+        if self._maintenance_timer is not None and not self._waiting:
             self._maintenance_timer.cancel()
         self._shards.close_files()
         self._threads.close(cancels=cancels)
+        self._status_thread.close(cancels=cancels)
         lock_fd, self._lock_fd = self._lock_fd, -1
         if lock_fd >= 0:
             os.close(lock_fd)
@@ -177,9 +189,15 @@ class PosixDrive:
 
     @property
     def stalled_s(self) -> float:
-        """Seconds for which the drive has had reads in flight and completed none, or likewise writes, whichever is longer."""
+        """The longest time for which the drive's reads, its writes or its health check have made no progress."""
         now = monotonic()
-        return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
+        check_s = self.checks.stalled_s(now)
+        check_s *= check_s > _CHECK_GRACE_S
+        return max(self.reads.stalled_s(now), self.writes.stalled_s(now), check_s)
+
+    @property
+    def directory(self) -> Path:
+        return self._shards.trash.path.parent
 
     @property
     def is_suspended(self) -> bool:
@@ -188,10 +206,14 @@ class PosixDrive:
     @property
     def is_hung(self) -> bool:
         """Whether the drive has been suspended for so long that it counts as offline."""
-        return self.is_suspended and self.stalled_s > _HUNG_S
+        return self.is_suspended and self.stalled_s > timeouts.current.hung_s
+
+    def take_report(self, report: DriveReport) -> None:
+        """Apply a verdict. Only other nodes avoid a drive because of its network link."""
+        self.report, self.is_slow = report, report.slow not in {"", "link"}
 
     def suspend(self, cause: str) -> None:
-        """Suspend a hung drive: fail its pending reads and writes, and all new calls, with `DriveUnavailable`.
+        """Suspend a hung drive: fail its pending calls, and all new ones, with `DriveUnavailable`.
 
         Hung system calls keep running. If a hung write completes during the suspension, its shards are deleted.
         """
@@ -206,7 +228,8 @@ class PosixDrive:
 
         With `waits`, end the suspension regardless, so that new calls wait for the drive instead of failing immediately.
         """
-        if waits or (not self._reads.pending and not self._writes.pending):
+        if waits or not self.stalled_s:
+            self.reads.pause_s = self.writes.pause_s = 0.0  # A hang must not excuse other drives.
             self._suspension = ""
         return not self._suspension
 
@@ -215,25 +238,26 @@ class PosixDrive:
         return self._identity.drive_id
 
     async def ping(self) -> None:
-        await self._run(self._shards.check_in_service)
+        await self._run_status(self._shards.check_in_service)
 
     async def usage(self) -> DriveUsage:
-        return await self._run(self._shards.usage)
+        return await self._run_status(self._shards.usage)
 
     async def write(self, shards: Sequence[NewShard]) -> None:
         work = partial(self._write, shards, self._suspensions_count)
         with tracing.span("disk write", drive=self.drive_id):
-            await self._run_tracked(self._writes, work)
+            await self._run_tracked(self.writes, work, sum(len(shard.payload) for shard in shards))
 
     async def link(self, links: Sequence[ShardLink]) -> None:
         with tracing.span("disk write", drive=self.drive_id):
-            await self._run_tracked(self._writes, partial(self._shards.link, links))
+            await self._run_tracked(
+                self.writes, partial(self._shards.link, links), len(links) * MIB
+            )
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        self._schedule_maintenance()
         work = partial(self._shards.read, shard_id, start=start, length=length)
         with tracing.span("disk read", drive=self.drive_id):
-            return await self._run_tracked(self._reads, work)
+            return await self._run_tracked(self.reads, work, length)
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         if self._is_closed or self._suspension:
@@ -241,20 +265,20 @@ class PosixDrive:
         return self._shards.read_cached(shard_id, start=start, length=length)
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        return await self._run_tracked(self._reads, partial(self._shards.stat, shard_id))
+        return await self._run_tracked(self.reads, partial(self._shards.stat, shard_id))
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        return await self._run(partial(self._shards.verify, shard_id))
+        return await self.run(partial(self._shards.verify, shard_id))
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
         now = self._clock.now()
-        return await self._run(partial(self._shards.delete, shard_ids, at_once=at_once, now=now))
+        return await self.run(partial(self._shards.delete, shard_ids, at_once=at_once, now=now))
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
         purge = self._shards.trash.purge(deleted_before, self._clock.now())
         count = size_bytes = 0
         while True:
-            results = await self._run(partial(self._purge_step, purge))
+            results = await self.run(partial(self._purge_step, purge))
             freed = [size for size in results if size is not None]
             count, size_bytes = count + len(freed), size_bytes + sum(freed)
             if len(results) < _TRASH_STEP_FILES:
@@ -268,15 +292,12 @@ class PosixDrive:
     async def trash_bytes(self) -> int:
         step = partial(self._shards.advance, self._shards.trash.sizes(), _TRASH_STEP_FILES)
         total = 0
-        while sizes := await self._run(step):
+        while sizes := await self.run(step):
             total += sum(filter(None, sizes))
         return total
 
     async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
-        page = await self._run(partial(self._shards.list_page, directory, cursor))
-        if page.cursor:
-            self._schedule_maintenance()
-        return page
+        return await self.run(partial(self._shards.list_page, directory, cursor))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
         """Write shards on a drive thread. If the drive was suspended as hung during the write, delete them again.
@@ -289,51 +310,60 @@ class PosixDrive:
             ids = [shard.header.shard_id for shard in shards]
             self._shards.delete(ids, at_once=True, now=self._clock.now())
 
-    def _run(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        self._check_open()
-        call = ThreadCall(work)
-        self._threads.submit(call)
-        return call.future
+    def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Run other I/O on a thread of this drive. It has a deadline, and fails if the drive is suspended."""
+        return self._run_tracked(self._others, work)
 
-    def _run_tracked(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Run `work` on a drive thread, and track it in `flow`, the stall detector for the drive's reads or for its writes."""
+    def _run_status(self, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Pass the queue, so that a busy drive does not look offline."""
+        if len(self._waiting) >= self._threads_count:
+            with suppress(RuntimeError):  # no thread can be started
+                return self._run_tracked(self._others, work, threads=self._status_thread)
+        return self.run(work)
+
+    def _run_tracked(
+        self, flow: Flow, work: Callable[[], T], size_bytes: int = 0, threads: Threads | None = None
+    ) -> asyncio.Future[T]:
         self._check_open()
-        call = ThreadCall(work, self._on_end)
-        self._threads.submit(call)
+        self._schedule_maintenance()
+        call = ThreadCall(work, self._on_end if threads is None else self._forget)
+        (threads or self._threads).submit(call)
         flow.begin(monotonic())
-        self._waiting[call] = flow
+        self._waiting[call] = flow, size_bytes
         return call.future
 
     def _on_end(self, call: ThreadCall[Any]) -> None:
-        flow, now_s = self._waiting[call], monotonic()
-        other = self._writes if flow is self._reads else self._reads
-        # Reads and writes share one queue, so only the oldest calls can have started.
-        if other.pending and other not in islice(self._waiting.values(), self._threads_count):
-            other.postpone(now_s)
-        self._waiting.pop(call).end(now_s)
-        self._read_intervals.pop(call, None)
+        # All flows share one queue, so only the oldest calls can have started.
+        if len(self._waiting) > self._threads_count:
+            started = {flow for flow, _ in islice(self._waiting.values(), self._threads_count)}
+            for flow in {self.reads, self.writes} - started:
+                flow.postpone(monotonic())
+        self._forget(call)
+
+    def _forget(self, call: ThreadCall[Any]) -> None:
+        flow, size_bytes = self._waiting.pop(call)
+        flow.end(monotonic(), size_bytes)
+        self._intervals.pop(call, None)
 
     def _schedule_maintenance(self) -> None:
         if self._maintenance_timer is None:
             self._maintenance_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._maintain)
 
     def _maintain(self) -> None:
-        """Close idle shard files, and fail timed-out reads. Reschedules itself while reads are pending or files are open."""
+        """Close idle shard files, and fail timed-out calls. Reschedules itself while calls are pending or files are open."""
         self._maintenance_timer = None
-        self._fail_overdue_reads()
-        if not self._is_closed:
+        self._fail_overdue()
+        if self._shards.open_files_count and not (self._is_closed or self._suspension):
             self._threads.submit(ThreadCall(self._shards.close_idle))
-        if self._read_intervals or (self._shards.open_files_count and not self._is_closed):
+        if self._intervals or (self._shards.open_files_count and not self._is_closed):
             self._schedule_maintenance()
 
-    def _fail_overdue_reads(self) -> None:
-        self._read_intervals = {
-            call: self._read_intervals.get(call, 0) + 1
-            for call, flow in self._waiting.items()
-            if flow is self._reads and not call.future.done()
-        }
-        for call, intervals in self._read_intervals.items():
-            if intervals > _READ_INTERVALS_MAX:
+    def _fail_overdue(self) -> None:
+        waiting = (call for call in self._waiting if not call.future.done())
+        self._intervals = {call: self._intervals.get(call, 0) + 1 for call in waiting}
+        for call, intervals in self._intervals.items():
+            is_read = self._waiting[call][0] is self.reads
+            if intervals > (_READ_INTERVALS_MAX if is_read else _OTHER_INTERVALS_MAX):
                 late = DriveUnavailable("drive did not respond in time", drive=self.drive_id)
                 call.future.set_exception(late)
 
