@@ -26,6 +26,7 @@ from objstore.model.startup import StartupError
 from objstore.model.targets import Target
 from objstore.observability.health import Readiness
 from objstore.server.node import Node
+from objstore.survey import hangs, responding
 from objstore.tasks import background
 
 __all__ = ["OpenNode", "open_imported"]
@@ -90,8 +91,11 @@ async def open_imported(
 def _require_startable(settings: Settings) -> State:
     """Raises `StartupError` if the server can neither import nor serve."""
     directories, is_cluster = settings.storage.dirs, bool(settings.cluster.join)
-    finish_discarding(directories)
-    state, _ = read_state(directories)
+    if not (hung := [*filter(hangs, directories)]):
+        finish_discarding(directories)
+    state, record = read_state(responding(directories))
+    if hung and not (record.finished_at or is_cluster or state is State.OTHER_STORE):
+        raise StartupError(f"{hung[0]} hangs", next_step="repair or unmount it, and start again")
     if is_cluster and state is not State.IMPORTING:  # A cluster has the record in etcd.
         return State.OTHER_STORE
     may_import = settings.storage.import_minio and not is_cluster
