@@ -28,6 +28,7 @@ from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 from objstore.storage.system import FAILURES
+from objstore.survey import responding
 
 __all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "website_problems"]
 
@@ -170,7 +171,7 @@ def _ranges(settings: Settings) -> Iterator[str]:
 def _reserve(settings: Settings) -> Iterator[str]:
     """Reject a reserve with which no drive could ever accept a write. Drives that are only full must still start."""
     reserve, sizes = settings.storage.reserve_bytes, []
-    for path in settings.storage.dirs if reserve else ():
+    for path in responding(settings.storage.dirs) if reserve else ():
         try:
             status = os.statvfs(_nearest_existing(path))
         except OSError:
@@ -196,7 +197,7 @@ def _directories(settings: Settings) -> Iterator[str]:
     for path, times in Counter(path.absolute() for path in dirs).items():
         if times > 1:
             yield f"dirs: {path} is given {times} times"
-    for path in map(volume_of, dirs):
+    for path in map(volume_of, responding(dirs)):
         if not _is_utf8(path):
             yield f"dirs: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
         elif wrong := _unreachable(path):
@@ -210,7 +211,7 @@ def _directories(settings: Settings) -> Iterator[str]:
 
 def _volumes(settings: Settings) -> Iterator[str]:
     """Yield the reasons not to format the directories. Checking all of them first keeps a failed start from formatting some."""
-    dirs = [path for path in settings.storage.dirs if not _unreachable(path)]
+    dirs = [path for path in responding(settings.storage.dirs) if not _unreachable(path)]
     blank = [path for path in dirs if not os.access(path / IDENTITY_NAME, os.F_OK)]
     for path in blank:
         if has_minio_data(path):

@@ -72,6 +72,7 @@ class CapacityJob(Job):
     """A job that records the capacity of the node's drives every 30 seconds, so that a resized or replaced drive is noticed."""
 
     name = "drive-capacity"
+    is_housekeeping = True
     scope = Scope.NODE
     interval_s = 30.0
     first_delay_s = 30.0

@@ -72,6 +72,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
+from objstore.survey import hangs
 from objstore.tasks import shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
@@ -142,6 +143,8 @@ class DataDirectories:
         self.was_interrupted = plan.was_interrupted
         self.is_new = plan.is_bootstrap
         """Whether this is the first server start, which creates the object store."""
+        self.is_asleep: Callable[[], bool] = bool
+        """Returns whether housekeeping must leave the drives alone. See `objstore.drives.sleep`."""
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
         self._run = 0
@@ -313,9 +316,11 @@ class DataDirectories:
 
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown in each online data directory. The caller must not write to the drives afterwards."""
+        if not self.is_replicated and hangs(self.listed[0].directory):
+            return  # The only catalog would look older than the other drive.
         for data_dir in self.listed:
             with suppress(OSError):
-                if data_dir.drive is not None and self._has_run:
+                if data_dir.drive is not None and self._has_run and not hangs(data_dir.directory):
                     self._mark(data_dir, is_closed=True)
 
     def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:

@@ -43,6 +43,7 @@ from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
+from objstore.survey import HANGS, hangs, responding
 
 __all__ = [
     "ControlCopy",
@@ -100,6 +101,7 @@ def discover_directories(
         known = ({}, {}) if remote is None else (remote.records, remote.addresses)
         causes = {at: misplacement(label, store, own, *known) for at, label in labels.items()}
         strays = {at: cause for at, cause in causes.items() if cause}
+    strays |= dict.fromkeys(filter(hangs, directories), HANGS)
     drives = {at: _inspect(at, is_shared=is_shared) for at in directories if at not in strays}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
     newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
@@ -263,6 +265,8 @@ def _probe(
     neighbours: Mapping[Path, tuple[str, frozenset[str]]],
 ) -> DirectoryProbe:
     drive, path = drives[directory], str(directory.absolute())
+    if drive.cause == HANGS:
+        return DirectoryProbe(path=path, real=path, cause=HANGS)
     real = os.path.realpath(directory)
     identity = drive.identity
     if identity is None:
@@ -378,7 +382,7 @@ def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FS
             return f"nothing is mounted at {point}, although {wanted} lists it"
     while not _exists(folder):
         folder = folder.parent
-    mounts = {_mount_above(Path(os.path.realpath(other))) for other in others}
+    mounts = {_mount_above(Path(os.path.realpath(other))) for other in responding(others)}
     beside = [mount for mount in sorted(mounts) if mount.parent == folder.parent != mount]
     if beside and folder not in mounts and _is_empty(folder):
         return f"nothing is mounted at {folder}, unlike at {beside[0]}"

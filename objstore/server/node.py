@@ -21,6 +21,8 @@ from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.ephemeral import ephemeral_directories
+from objstore.drives.judge import DriveJudge
+from objstore.drives.sleep import DriveSleep
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
@@ -62,6 +64,7 @@ from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
+from objstore.survey import responding
 from objstore.tasks import background
 
 if TYPE_CHECKING:
@@ -146,7 +149,7 @@ async def open_node(
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
         load = await _node_load(process, backend, path, workers)
-        await _start_jobs(process, runner, scrub)
+        await _start_jobs(process, runner, scrub, backend)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
         console.make = partial(_make_console, backend, path, app, *sources)
@@ -196,6 +199,16 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         settings = await with_recorded_settings(backend.control, backend.settings)
         return replace(backend, settings=settings)
     _check_block_size(backend)
+    local = backend.directories
+    if settings.storage.drive_sleep:
+        local.is_asleep = DriveSleep(local.drives, backend.catalog_writers).is_asleep
+    judge = DriveJudge(
+        local.drives,
+        backend.cluster_drives(),
+        backend.replica_host(),
+        lambda: not local.is_asleep(),
+    )
+    await process.start(judge.run)
     return backend
 
 
@@ -211,9 +224,11 @@ def _check_block_size(backend: Backend) -> None:
         )
 
 
-async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None:
+async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub, backend: Backend) -> None:
     """A node that a command opens on a stopped store only collects its status."""
     if process.mode is Mode.SERVER:
+        for job in runner.jobs:
+            job.are_drives_asleep = backend.directories.is_asleep
         await process.start(runner.run)
         process.readiness.tasks.restarts_max = inf  # The start can no longer hang on a loop.
     else:
@@ -413,7 +428,7 @@ def _notices(
     if notice := pauses.notice():
         yield f"PAUSED        {notice}"
     if not settings.dev:
-        for directory, cause in ephemeral_directories(settings.storage.dirs).items():
+        for directory, cause in ephemeral_directories(responding(settings.storage.dirs)).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
     for drive in backend.inventory.counted(is_local=True):

@@ -37,7 +37,7 @@ from objstore.clock import SystemClock
 from objstore.config.addresses import host_names, parse_address
 from objstore.config.oidc import role_notices
 from objstore.config.root_keys import RootKeys
-from objstore.config.settings import ListenSettings, Settings
+from objstore.config.settings import Settings
 from objstore.config.sockets import bind
 from objstore.drives.file_limit import raise_file_limit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
@@ -57,7 +57,7 @@ from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.memory_plan import plan_memory
 from objstore.server.process.resource_limits import require_threads
-from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
+from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals, leave_hung_drives
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
 from objstore.tasks import SUPERVISOR, background, supervised
@@ -198,7 +198,7 @@ async def _serve(
                     async with background(partial(finish_start, node)):
                         await signals.asked.wait()
                     supervisor.say_stopping(listen.drain_delay_s + listen.drain_deadline_s)
-                    cut = await _drain(node, (listener, console), listen)
+                    cut = await _drain(node, (listener, console), settings)
         except asyncio.CancelledError:
             if signals.asked.is_set():
                 return EXIT_IN_ORDER  # the start was given up
@@ -247,9 +247,8 @@ def _banner(settings: Settings, keys: RootKeys, notices: Sequence[str], *, begun
     return tell(settings, address, keys, notices=notices, ready_after_s=ready_after_s)
 
 
-async def _drain(
-    node: ServedNode, ports: tuple[Listener, ConsolePort], listen: ListenSettings
-) -> int:
+async def _drain(node: ServedNode, ports: tuple[Listener, ConsolePort], settings: Settings) -> int:
+    listen = settings.listen
     if listen.drain_delay_s:
         node.readiness.announce_drain()
         _log.info("drain_announced", delay_s=listen.drain_delay_s)
@@ -262,6 +261,7 @@ async def _drain(
         draining.append(node.workers.drain(deadline_s))
     cut = sum(await asyncio.gather(*draining))
     _log.info("drain_ended", requests_cut=cut)
+    await leave_hung_drives(settings.storage.dirs, EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER)
     return cut
 
 

@@ -145,6 +145,7 @@ ADDED = {
         [b""],
     ),
     "drive.list-page": (BulkMethod, [pack(["d", 7, b"c"])], [pack([["name"], b"c"])]),
+    "link.echo": (BulkMethod, [b""], [b""]),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),
     "control.updates": (
         SizedMethod,

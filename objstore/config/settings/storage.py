@@ -141,6 +141,12 @@ class StorageSettings:
         default=600.0,
         danger="Until its shards are rebuilt, objects survive one failure less.",
     )
+    drive_sleep: bool = per_node(
+        Kind.FLAG,
+        "Let the disks of an idle standalone server spin down: probes and housekeeping wait until other work wakes them.",
+        default=False,
+        danger="A disk gets 30 seconds to spin up, so requests also wait that much longer for one that hangs.",
+    )
     sweep_age_s: float = shared(
         Kind.SECONDS,
         "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "

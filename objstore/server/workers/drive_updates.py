@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from objstore.drives.directories import DataDirectories
-from objstore.drives.monitor import suspend_hung_drives
+from objstore.drives.judge import DriveJudge
 from objstore.drives.published import OFFLINE, PublishedDirectory
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
@@ -29,6 +29,7 @@ from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
+from objstore.storage.verdict import DriveReport
 from objstore.tasks import supervise, until_tick
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
@@ -68,6 +69,7 @@ class FollowedDirectories:
         self, *, cluster_id: str, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
         self.drives: dict[DriveId, Drive] = {}
+        self.judge = DriveJudge(self.drives)
         self._join = partial(
             PosixDrive.join, cluster_id=cluster_id, clock=clock, settings=settings, system=system
         )
@@ -77,13 +79,17 @@ class FollowedDirectories:
     async def take(self, sites: Sequence[PublishedDirectory]) -> bool:
         """Take news; tell whether every drive that is in service could be opened, which may be tried again."""
         async with self._taking:
-            changed = [site for site in sites if self._known.get(site.slot) != site]
+            places = (msgspec.structs.replace(site, report=DriveReport()) for site in sites)
+            changed = [site for site in places if self._known.get(site.slot) != site]
             # First what must not be used any more: opening another drive may take a while.
             for site in changed:
                 self._put(site, OfflineDrive(site.slot, site.cause or OFFLINE))
             for site in changed:
                 if not site.cause:
                     await self._open(site)
+            for site in sites:
+                if isinstance(drive := self.drives[site.slot], PosixDrive):
+                    drive.take_report(site.report)
             return all(site.slot in self._known for site in sites)
 
     def in_service(self) -> list[PosixDrive]:
@@ -91,10 +97,7 @@ class FollowedDirectories:
 
     async def watch(self, main: Client) -> None:
         """Suspend drives that hang, tell the main process of those that fail; until cancelled."""
-        await supervise(
-            partial(suspend_hung_drives, self.in_service, len(self.drives)),
-            partial(self._report_failures, main),
-        )
+        await supervise(self.judge.run, partial(self._report_failures, main))
 
     async def _report_failures(self, main: Client) -> None:
         while True:
