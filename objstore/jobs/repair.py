@@ -29,6 +29,7 @@ from objstore.replication.locations import located
 from objstore.replication.store import DataStore
 from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.service.ports import Ids
+from objstore.storage.drive import is_slow
 from objstore.tasks import wait_for_event
 
 __all__ = ["MoveGuard", "Repairer", "survives"]
@@ -243,12 +244,13 @@ class Repairer(Job):
     async def _repair_block(
         self, data: DataStore, extent: Extent, block: int, entries: tuple[Misplaced, ...]
     ) -> tuple[Misplaced, ...]:
-        """Shards that were only handed off are copied, and only when one of their primary drives is online."""
+        """Shards that were only handed off are copied, and only when one of their primary drives is online and not slow."""
         if not all(entry.drive for entry in entries):
             return await self._margin.repair(extent, block)
         await data.locations.catch_up(extent.ring_version)
         homes, online = located(data.locations, replace(extent, misplaced=()), block), data.lives()
-        if not any(homes[entry.shard] in online for entry in entries):
+        fast = {slot for slot in online if not is_slow(data.drives.get(slot))}
+        if not any(homes[entry.shard] in fast for entry in entries):
             return entries
         return await self._margin.repair(extent, block, is_migration=True)
 

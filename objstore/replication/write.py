@@ -66,7 +66,10 @@ class BlockWrite:
         self._nodes = nodes or {}
         self._zones = zones or {}
         self._held_back: list[Send] = []
-        self._slow_spares: list[DriveId] = []
+        self._all_spares: list[DriveId] | None = None
+        """Set while slow drives are avoided."""
+        self._disowned: dict[Send, bool] = {}
+        """Handoff writes that no longer count, and whether each is stored."""
         self._failed: list[DriveId] = []
         self._in_flight: dict[Send, None] = {}
         self._slow: set[Send] = set()
@@ -81,7 +84,7 @@ class BlockWrite:
         if avoided:
             self._held_back = [send for send in sends if send.drive in avoided]
             sends = [send for send in sends if send.drive not in avoided]
-            self._slow_spares = [drive for drive in self._spares if drive in avoided]
+            self._all_spares = self._spares
             self._spares = [drive for drive in self._spares if drive not in avoided]
         self._in_flight.update(dict.fromkeys(sends))
         self._is_lost = None
@@ -91,11 +94,16 @@ class BlockWrite:
         return (*sends, *(self._use_avoided() if avoided and self.is_lost else ()))
 
     def on_stored(self, send: Send) -> None:
+        if send in self._disowned:
+            self._disowned[send] = True
+            return
         self._in_flight.pop(send)
         self._stored.setdefault(send.shard, []).append(send.drive)
 
     def on_failed(self, send: Send, error: ObjstoreError) -> tuple[Send, ...]:
         """Record a failed shard write, and return the writes that replace it."""
+        if self._disowned.pop(send, None) is not None:
+            return ()
         self._in_flight.pop(send)
         self._is_lost = None
         self._errors.append(error)
@@ -164,9 +172,8 @@ class BlockWrite:
 
     def stored(self) -> tuple[Send, ...]:
         """Return all stored shards, which a failed write must remove."""
-        return tuple(
-            Send(shard, drive) for shard, drives in self._stored.items() for drive in drives
-        )
+        counted = (Send(shard, drive) for shard, drives in self._stored.items() for drive in drives)
+        return (*counted, *(send for send, is_stored in self._disowned.items() if is_stored))
 
     def failure(self) -> ObjstoreError:
         """Return a drive's own error if all failures were `StorageFull` or the block has one shard, else a quorum error."""
@@ -195,12 +202,19 @@ class BlockWrite:
         return any(send.shard == shard for send in self._in_flight)
 
     def _use_avoided(self) -> tuple[Send, ...]:
-        """Stop avoiding slow drives. A shard that is not on its primary drive may be needed on a slow drive's node."""
-        sends, spares = self._held_back, self._slow_spares
-        self._held_back, self._slow_spares, self._is_lost = [], [], None
-        self._in_flight.update(dict.fromkeys(sends))
-        self._spares += spares
-        for shard in range(self._scheme.width) if spares else ():
+        """Stop avoiding slow drives. The handoff drives are chosen again, because they may hold the wrong shards."""
+        if self._all_spares is None:
+            return ()
+        self._spares = [drive for drive in self._all_spares if drive not in self._failed]
+        self._all_spares = self._is_lost = None
+        known = dict.fromkeys(self._in_flight, False) | dict.fromkeys(self.stored(), True)
+        self._disowned = {
+            send: known.pop(send) for send in [*known] if send.drive not in self._homes
+        }
+        self._stored = {send.shard: [send.drive] for send in known if known[send]}
+        sends = [*self._held_back]
+        self._in_flight = dict.fromkeys([*(send for send in known if not known[send]), *sends])
+        for shard in range(self._scheme.width):
             if self._home(shard) in (None, *self._failed):
                 sends += self._send_to_handoff(shard)
         return tuple(sends)
@@ -210,7 +224,11 @@ class BlockWrite:
             return ()
         send = Send(shard, self._take_handoff())
         self._in_flight[send] = self._is_lost = None
-        return (send,)
+        if (is_stored := self._disowned.pop(send, None)) is None:
+            return (send,)
+        if is_stored:
+            self.on_stored(send)
+        return ()
 
     def _take_handoff(self) -> DriveId:
         """Take the handoff drive whose node has the fewest shards, then the fewest failures, then the least used zone.
