@@ -386,7 +386,7 @@ class DataDirectories:
 
     def close(self) -> None:
         for data_dir in self.listed:
-            if data_dir.drive is not None:
+            if data_dir.drive is not None and not hangs(data_dir.directory):
                 data_dir.drive.close()
 
     # --- while running
