@@ -30,7 +30,13 @@ __all__ = [
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-PATH: Final = click.Path(path_type=Path, readable=False)
+
+class _UncheckedPath(click.Path):
+    def convert(self, value: Any, *_: Any, **__: Any) -> Path:
+        return Path(value)  # click would call `stat`, which blocks on a hung drive.
+
+
+PATH: Final = _UncheckedPath(path_type=Path, readable=False)
 """Not checked by click: the code that opens a path gives better errors."""
 json_option: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 config_option: Final = click.option(
