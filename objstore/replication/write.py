@@ -9,12 +9,14 @@ replaced by a handoff drive on the node with the fewest shards of the block, pre
 never lowered. `misplaced` reports shards that ended up on a handoff drive or nowhere, and `strays` reports copies that no record
 will point to.
 
+A drive that is known to be slow is treated like a failed one, until the block cannot become durable without it.
+
 Pure: the driver (`objstore.replication.block_writer`) does the I/O and keeps the time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -63,6 +65,11 @@ class BlockWrite:
         self._spares = list(reversed(spares))
         self._nodes = nodes or {}
         self._zones = zones or {}
+        self._held_back: list[Send] = []
+        self._all_spares: list[DriveId] | None = None
+        """Set while slow drives are avoided."""
+        self._disowned: dict[Send, bool] = {}
+        """Handoff writes that no longer count, and whether each is stored."""
         self._failed: list[DriveId] = []
         self._in_flight: dict[Send, None] = {}
         self._slow: set[Send] = set()
@@ -71,21 +78,32 @@ class BlockWrite:
         self._is_lost: bool | None = None
         """Caches `is_lost`, which a successful shard write cannot change."""
 
-    def start(self) -> tuple[Send, ...]:
-        """Return the first writes: each shard to its primary drive, or to a handoff drive if the ring has too few."""
+    def start(self, avoided: Collection[DriveId] = ()) -> tuple[Send, ...]:
+        """Return the first writes: each shard to its primary drive, or to a handoff drive if that is missing or `avoided`."""
         sends = [Send(shard, drive) for shard, drive in enumerate(self._homes)]
+        if avoided:
+            self._held_back = [send for send in sends if send.drive in avoided]
+            sends = [send for send in sends if send.drive not in avoided]
+            self._all_spares = self._spares
+            self._spares = [drive for drive in self._spares if drive not in avoided]
         self._in_flight.update(dict.fromkeys(sends))
         self._is_lost = None
-        for shard in range(len(self._homes), self._scheme.width):
+        held_back = (send.shard for send in self._held_back)
+        for shard in (*held_back, *range(len(self._homes), self._scheme.width)):
             sends.extend(self._send_to_handoff(shard))
-        return tuple(sends)
+        return (*sends, *(self._use_avoided() if avoided and self.is_lost else ()))
 
     def on_stored(self, send: Send) -> None:
+        if send in self._disowned:
+            self._disowned[send] = True
+            return
         self._in_flight.pop(send)
         self._stored.setdefault(send.shard, []).append(send.drive)
 
     def on_failed(self, send: Send, error: ObjstoreError) -> tuple[Send, ...]:
         """Record a failed shard write, and return the writes that replace it."""
+        if self._disowned.pop(send, None) is not None:
+            return ()
         self._in_flight.pop(send)
         self._is_lost = None
         self._errors.append(error)
@@ -93,7 +111,8 @@ class BlockWrite:
         has_shard = send.shard in self._stored or self._is_in_flight(send.shard)
         if has_shard and not self.is_lost:
             return ()
-        return self._send_to_handoff(send.shard)
+        sends = self._send_to_handoff(send.shard)
+        return (*sends, *self._use_avoided()) if self.is_lost else sends
 
     def on_slow(self) -> tuple[Send, ...]:
         """Return writes to handoff drives for the shards in flight, unless the block is already durable.
@@ -104,7 +123,7 @@ class BlockWrite:
             return ()
         self._slow = set(self._in_flight)
         owed = dict.fromkeys(send.shard for send in self._in_flight)
-        return tuple(
+        return self._use_avoided() + tuple(
             send
             for _ in range(self._tolerance)
             for shard in owed
@@ -153,9 +172,8 @@ class BlockWrite:
 
     def stored(self) -> tuple[Send, ...]:
         """Return all stored shards, which a failed write must remove."""
-        return tuple(
-            Send(shard, drive) for shard, drives in self._stored.items() for drive in drives
-        )
+        counted = (Send(shard, drive) for shard, drives in self._stored.items() for drive in drives)
+        return (*counted, *(send for send, is_stored in self._disowned.items() if is_stored))
 
     def failure(self) -> ObjstoreError:
         """Return a drive's own error if all failures were `StorageFull` or the block has one shard, else a quorum error."""
@@ -183,12 +201,34 @@ class BlockWrite:
     def _is_in_flight(self, shard: int) -> bool:
         return any(send.shard == shard for send in self._in_flight)
 
+    def _use_avoided(self) -> tuple[Send, ...]:
+        """Stop avoiding slow drives. The handoff drives are chosen again, because they may hold the wrong shards."""
+        if self._all_spares is None:
+            return ()
+        self._spares = [drive for drive in self._all_spares if drive not in self._failed]
+        self._all_spares = self._is_lost = None
+        known = dict.fromkeys(self._in_flight, False) | dict.fromkeys(self.stored(), True)
+        self._disowned = {
+            send: known.pop(send) for send in [*known] if send.drive not in self._homes
+        }
+        self._stored = {send.shard: [send.drive] for send in known if known[send]}
+        sends = [*self._held_back]
+        self._in_flight = dict.fromkeys([*(send for send in known if not known[send]), *sends])
+        for shard in range(self._scheme.width):
+            if self._home(shard) in (None, *self._failed):
+                sends += self._send_to_handoff(shard)
+        return tuple(sends)
+
     def _send_to_handoff(self, shard: int) -> tuple[Send, ...]:
         if not self._spares:
             return ()
         send = Send(shard, self._take_handoff())
         self._in_flight[send] = self._is_lost = None
-        return (send,)
+        if (is_stored := self._disowned.pop(send, None)) is None:
+            return (send,)
+        if is_stored:
+            self.on_stored(send)
+        return ()
 
     def _take_handoff(self) -> DriveId:
         """Take the handoff drive whose node has the fewest shards, then the fewest failures, then the least used zone.

@@ -36,6 +36,8 @@ _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
 _SLOW_HANDSHAKE_S = 2.0
+_ITERATIONS_PER_HANDSHAKE = 4
+"""Requests get one slice of work in each iteration of the event loop, so many handshakes in one would starve them."""
 _CROWDED_HANDSHAKES_MAX = 8
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
