@@ -6,7 +6,7 @@ The ticket of the running request is in `CURRENT`. Jobs get one that waits for m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
@@ -202,7 +202,7 @@ class Ticket(Request):
         self._scheduler.is_spooling = not hold.size
         return bool(hold.size)
 
-    async def reserve(self, size: int, *, owner: Hashable = None) -> None:
+    async def reserve(self, size: int, *, owner: object | None = None) -> None:
         """Hold at least `size` bytes until the request ends. Only a request that holds none waits. Raises `SlowDown`."""
         if self._needed is not None:
             self.count_held(size)

@@ -193,7 +193,7 @@ class Listener:
         """While memory is short, all but a few handshakes wait. Otherwise rejected clients that reconnect take all CPU time."""
         if self._handshakes_count >= _CROWDED_HANDSHAKES_MAX and self._limits.is_short_of_memory:
             until_s = self._limits.now_s + WAIT_S_MAX / 2
-            while self._limits.is_short_of_memory and self._limits.now_s < until_s:  # noqa: ASYNC110 - wakes one at a time
+            while self._limits.now_s < until_s and self._limits.is_short_of_memory:  # noqa: ASYNC110 - wakes one at a time
                 await asyncio.sleep(_SWEEP_S)
             async with self._delayed_handshake:
                 for _ in range(_ITERATIONS_PER_HANDSHAKE):
