@@ -161,7 +161,7 @@ ADDED = {
     "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
     "control.claim": (Method, [pack(["a:1", True])], [pack(True)]),
     "control.evidence": (Method, [b""], [pack(EVIDENCE)]),
-    "control.fence": (Method, [pack(["a:1", 2])], [b""]),
+    "control.fence": (Method, [pack(["a:1", 2, True])], [b""]),
     "control.rebuild": (Method, [b""], [b""]),
     "recovery.count": (
         Method,

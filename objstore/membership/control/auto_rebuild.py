@@ -17,7 +17,6 @@ import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.etcd.store import EtcdControlStore
@@ -170,9 +169,11 @@ class AutoRebuild:
     async def _evidence(self) -> Evidence:
         control, heartbeats = self._control, self._peers.watch.heartbeats
         counts, recoveries, voters = self._settled
-        if voters and recoveries != control.fence:  # A rebuilt etcd begins with one voter.
-            founder = self._recovery.founders.get(control.fence)
-            voters = (founder,) if founder else ()
+        founders, mirrored = self._recovery.founders, control.position.recoveries
+        if not {mirrored, control.fence} <= {recoveries, *founders}:
+            voters = ()
+        elif voters and recoveries != mirrored:  # A rebuilt etcd begins with one voter.
+            voters = (founders[mirrored],)
         settled = [node for node, count in counts.items() if voters and heartbeats[node] == count]
         records = (await list_nodes(control)).values()
         return Evidence(
@@ -186,6 +187,7 @@ class AutoRebuild:
             settled=tuple(settled),
             unsettled=tuple(node for node in heartbeats if node not in settled),
             voters=voters,
+            founders=tuple(sorted({at for number, at in founders.items() if number > mirrored})),
             has_space=self._node.home.has_space(),
             is_open=self._node.home.is_open,
         )
@@ -235,11 +237,7 @@ class AutoRebuild:
         if self._needed not in ([], before):
             _log.error("etcd_rebuild_waits", cause=_WAITS.format(" and ".join(needed)))
         if founder == self._peers.address and not self._recovery.is_claimed:
-            await self._recovery.rebuild(
-                [peer.address for peer in self._peers.others if peer.address not in reports],
-                [at for at, each in reports.items() if not Position.of(each.position).revision],
-                max(each.fence for each in reports.values()),
-            )
+            await self._recovery.rebuild(reports)
         elif not is_asked:
             for peer in [peer for peer in self._peers.others if peer.address == founder]:
                 await REBUILD.call(peer, None)

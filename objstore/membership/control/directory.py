@@ -187,9 +187,10 @@ class ControlDirectory:
 
     # --- recovery
 
-    async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> None:
-        """Permanently leave every etcd before this rebuild, and call `prepare` with the folder of the stopped member.
+    async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> bool:
+        """Leave every etcd before this rebuild, and call `prepare` with the folder of the stopped member.
 
+        Return whether a drive has recorded that, which makes it permanent.
         Raises `Unavailable` if a later rebuild has begun, and `OSError`.
         """
         async with self._changing:
@@ -198,10 +199,14 @@ class ControlDirectory:
                 if self.control.fence > recoveries:
                     raise Unavailable("another node has begun to rebuild etcd")
                 self.control.raise_fence(recoveries)
-                if self._member is not None and (folder := self.member_folder) is not None:
-                    await self._member.kill()
-                    await asyncio.to_thread(_store_fence, await self._working_drives(), recoveries)
-                    await asyncio.to_thread(prepare, folder)
+                if self._member is None or (folder := self.member_folder) is None:
+                    return False
+                await self._member.kill()
+                drives = await self._working_drives()
+                await asyncio.to_thread(_store_fence, drives, recoveries)
+                await asyncio.to_thread(prepare, folder)
+                # The member of a new node is in a directory that is not formatted yet.
+                return bool(drives) or await asyncio.to_thread(folder.parent.is_dir)
             finally:
                 self._following.begin()
                 self._join_at_s = 0.0

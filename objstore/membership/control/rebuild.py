@@ -39,7 +39,7 @@ from objstore.membership.control.backup import (
     recovered_content,
 )
 from objstore.membership.control.directory import ControlDirectory
-from objstore.membership.control.rebuild_rules import RecoveryState, judge
+from objstore.membership.control.rebuild_rules import Evidence, RecoveryState, judge
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.rpc.client import Client
@@ -107,8 +107,9 @@ EXPORT: Final = Method[RecoveryRequest, Piece]("control.export", 10.0)
 STANDING: Final = Method[None, RecoveryState]("control.standing", 10.0)
 BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
 """Like `FENCE`, between nodes of which one runs a release up to 0.4.0."""
-FENCE: Final = Method[tuple[str, int], None]("control.fence", 10.0)
-"""Takes the address of the node that rebuilds etcd, and the number of the rebuild. A node accepts each number only once."""
+FENCE: Final = Method[tuple[str, int, bool], None]("control.fence", 10.0)
+"""Takes the address of the node that rebuilds etcd, the number of the rebuild, and whether a drive must record it.
+A node accepts each number only once."""
 JOIN: Final = Method[None, None]("control.join", 10.0)
 """Lets the node's etcd member join the new etcd cluster."""
 CLAIM: Final = Method[tuple[str, bool], bool]("control.claim", 10.0)
@@ -246,14 +247,16 @@ class Recovery:
         self._claimant, self._claimed_at_s = claimant if is_wanted else "", monotonic()
         return True
 
-    async def _fence(self, request: tuple[str, int]) -> None:
-        founder, recoveries = request
+    async def _fence(self, request: tuple[str, int, bool]) -> None:
+        founder, recoveries, needs_drive = request
         if recoveries <= max([self._home.control.fence, *self.founders]):
             raise Unavailable("another node has begun to rebuild etcd")
         self.founders[recoveries] = founder
-        await self._leave(recoveries)
+        await self._leave(recoveries, needs_drive=needs_drive)
 
-    async def _leave(self, recoveries: int, *, is_founder: bool = False) -> None:
+    async def _leave(
+        self, recoveries: int, *, is_founder: bool = False, needs_drive: bool = False
+    ) -> None:
         def prepare(folder: Path) -> None:
             if self._local_etcd is not None and is_founder:
                 self._local_etcd(folder).bootstrap_alone(recoveries)
@@ -261,7 +264,8 @@ class Recovery:
                 self._local_etcd(folder).set_aside()
 
         try:
-            await self._home.fence(recoveries, prepare)
+            if not await self._home.fence(recoveries, prepare) and needs_drive:
+                raise Unavailable(f"{self._address} has lost its last drive during the rebuild")
         except OSError as error:
             raise Unavailable(f"{self._address} cannot write to its drive: {error}") from error
 
@@ -301,14 +305,18 @@ class Recovery:
                     raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
             await asyncio.sleep(_LOOK_S)
 
-    async def rebuild(self, silent: Collection[str], blank: Collection[str], fence: int) -> None:
+    async def rebuild(self, reports: Mapping[str, Evidence]) -> None:
         """Rebuild etcd, unless the evidence for that decision no longer holds. Raises `ObjstoreError`."""
+        silent = [peer.address for peer in self._peers if peer.address not in reports]
+        blank = [at for at, each in reports.items() if not Position.of(each.position).revision]
+        with_drive = [at for at, each in reports.items() if each.member.has_drive]
+        fence = max(each.fence for each in reports.values())
         async with self._claiming(silent) as is_claimed:
             if is_claimed:
                 plan = await self._choose(*await self._collect_states(without=silent))
                 is_first = int(plan.content[RECOVERIES_KEY]) == fence + 1
                 if is_first and {*plan.result.not_heard} <= {*silent, *blank}:
-                    await self._carry_out(plan)
+                    await self._carry_out(plan, with_drive)
 
     @asynccontextmanager
     async def _claiming(self, lost: Collection[str]) -> AsyncIterator[bool]:
@@ -342,30 +350,34 @@ class Recovery:
                 await stack.enter_async_context(background(renew))
             yield is_claimed
 
-    async def _carry_out(self, plan: _Plan) -> Recovered:
+    async def _carry_out(self, plan: _Plan, with_drive: Collection[str] = ()) -> Recovered:
+        """The old etcd could serve again unless the nodes in `with_drive` store their fence."""
         _log.warning(
             "control_store_begins_anew", source=plan.result.source, items=plan.result.items
         )
         peers = [peer for peer in self._peers if peer.address not in plan.silent]
         recoveries = int(plan.content[RECOVERIES_KEY])
-        request = self._address, recoveries
+
+        def request(address: str) -> tuple[str, int, bool]:
+            return self._address, recoveries, address in with_drive
 
         async def fence(peer: Peer) -> None:
             try:
-                await FENCE.call(peer, request)
+                await FENCE.call(peer, request(peer.address))
             except Unavailable as error:
                 if not is_unknown_method(error):
                     raise
                 await BEGIN_ANEW.call(peer, None)
 
         if self._local_etcd is not None:
-            await gather([self._fence(request), *map(fence, peers)], cancel_on_error=False)
+            own = self._fence(request(self._address))
+            await gather([own, *map(fence, peers)], cancel_on_error=False)
             # A change may have been acknowledged since the plan was made.
             final = await self._choose(*await self._collect_states(plan.silent), recoveries)
             if not {*final.result.not_heard} <= {*plan.result.not_heard}:
                 raise Unavailable("a node has stopped responding during the rebuild")
             plan = final
-            await self._leave(recoveries, is_founder=True)
+            await self._leave(recoveries, is_founder=True, needs_drive=True)
         async with self._connect() as etcd:
             await self._fill(etcd, plan.cluster, plan.content)
         await self._join(None)

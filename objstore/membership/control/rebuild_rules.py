@@ -8,6 +8,7 @@ come back. A present node that is not out is a *witness*. The nodes rebuild etcd
    the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
    A node that is out must be settled only if it has responded since a witness started.
 3. Half of the old etcd's voters respond and have a drive. They record that they left it, so it never has a quorum again.
+   After an interrupted rebuild, this applies both to the old etcd and to the one that may have been created.
 """
 
 from __future__ import annotations
@@ -44,6 +45,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The IDs of the other nodes that have responded since this one started. They may have changes that it lacks."""
     voters: tuple[str, ...] = ()
     """The addresses of the etcd voters, as last seen while a node was offline or this one had no drive."""
+    founders: tuple[str, ...] = ()
+    """The addresses of the nodes that have begun a rebuild of the etcd in its mirror. Each may be the only voter of a new one."""
     has_space: bool | None = None
     """Whether a new member fits on its drive. None for an older release."""
     is_open: bool = False
@@ -83,7 +86,9 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     witnesses = {at: each for at, each in present.items() if recorded[each.node_id].is_data_node}
     fence = max(each.fence for each in reports.values())
     # A node that has missed the last rebuild knows nothing about the etcd that it created.
-    informed = [each for each in witnesses.values() if each.fence == fence]
+    # The fence of a replaced node does not count here, or the cluster would wait forever for its replacement.
+    last = max((each.fence for each in present.values()), default=0)
+    informed = [each for each in witnesses.values() if each.fence == last]
     able = {address: each.member for address, each in reports.items() if each.member.has_drive}
     needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
         nodes, able, informed, etcd
@@ -154,6 +159,7 @@ def _unfenced(
         known = [at for at, member in able.items() if member.has_data and not member.is_joining]
         lists = [others.union(known)]
     lists.append(set(etcd.voters or ()))
+    lists += [{founder} for each in informed for founder in each.founders]
     return {
         at for voters in lists if 2 * len(rest := voters - able.keys()) > len(voters) for at in rest
     }

@@ -117,6 +117,21 @@ def test_the_only_voter_of_a_rebuilt_etcd_is_needed():
     assert decide(reports, view(None)).needed == ["a"]
 
 
+@pytest.mark.parametrize(("voters", "founder"), [("a", "b"), ("abc", "a")])
+def test_an_interrupted_rebuild_leaves_two_lists_of_voters(voters, founder):
+    reports = {
+        at: replace(each, fence=1, voters=tuple(voters), founders=(founder,))
+        for at, each in evidence("?--", "a").items()
+    }
+    assert decide(reports, view(None)).needed == ["a"]
+
+
+def test_a_replaced_node_that_returns_with_a_higher_fence_does_not_wait_for_its_replacement():
+    reports = evidence("SS-", "c")
+    reports["c"] = replace(reports["c"], node_id="replaced", fence=1)
+    assert decide(reports, EtcdView(0, "abc", 3)) == (True, [], "a")
+
+
 def test_an_interrupted_rebuild_is_repeated_although_the_old_etcd_serves():
     reports = evidence("SS-")
     assert not decide(reports, EtcdView(0, "abc", 3)).is_lost
