@@ -45,9 +45,15 @@ def test_the_original_majority_serves_beside_nodes_of_an_accidental_cluster():
     assert run.stdout.count(": passed") == 5, run.stdout + run.stderr
 
 
+def test_etcd_is_not_replaced_while_its_only_voter_has_no_drive():
+    run = simulate("--seed", 6, "--count", 6, module="tests.sim.last_drive")
+    assert run.stdout.count(": passed") == 6, run.stdout + run.stderr
+
+
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_removed_rule_is_found(name):
     """The search begins at a seed that is known to find it, and goes on if a change has shifted the schedules."""
-    run = simulate("--mutant", name, "--seed", MUTANTS[name].seed, "--count", 500)
-    assert f"FAILED: {MUTANTS[name].violation}" in run.stdout, run.stdout[-5_000:] + run.stderr
+    mutant = MUTANTS[name]
+    run = simulate("--mutant", name, "--seed", mutant.seed, "--count", 500, module=mutant.module)
+    assert f"FAILED: {mutant.violation}" in run.stdout, run.stdout[-5_000:] + run.stderr

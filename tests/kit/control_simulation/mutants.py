@@ -21,6 +21,8 @@ class Mutant(NamedTuple):
     seed: int
     """A seed that finds it."""
     violation: str = "lost change"
+    module: str = "tests.kit.control_simulation"
+    """The program to run. A fault that random sequences rarely reach has a fixed one."""
 
 
 MUTANTS: Final = {
@@ -57,6 +59,14 @@ MUTANTS: Final = {
         "return 0 * max",
         seed=2,
         violation="no service",
+    ),
+    "fence-need-not-be-stored": Mutant(
+        _CONTROL + "rebuild.Recovery._fence",
+        "=needs_drive",
+        "=False",
+        seed=11,
+        violation="two clusters",
+        module="tests.sim.last_drive",
     ),
     "conditional-write-is-repeated": Mutant(
         "objstore.cluster.control.etcd_mirror.EtcdMirror._call",
