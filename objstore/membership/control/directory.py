@@ -111,6 +111,8 @@ class ControlDirectory:
         self._temporary = temporary
         self._drives: dict[str, Path] | None = None
         """The directories of the drives in service, by drive ID. None until the node has opened them."""
+        self._mounted: Sequence[Path] = ()
+        """Until then, the directories in which its drives were last found."""
         self._outdated: list[Path] = []
         """The directory of the member, while that is offline as an outdated copy."""
         self._resting: dict[Path, float] = {}
@@ -139,7 +141,7 @@ class ControlDirectory:
     @property
     def has_drive(self) -> bool:
         """Whether the member's folder is on a drive of this node."""
-        is_own = self._drives is not None or self._mirror_at is not None
+        is_own = self._drives is not None or self._mirror_at is not None or bool(self._mounted)
         return is_own and self._member_at is not None
 
     @property
@@ -243,7 +245,8 @@ class ControlDirectory:
     async def _working_drives(self) -> Sequence[Path]:
         """A node opens its drives only when etcd works, and etcd may need one that was mounted after the start."""
         if self._drives is None:
-            return await asyncio.to_thread(self._find_drives)
+            self._mounted = await asyncio.to_thread(self._find_drives)
+            return self._mounted
         if self.is_open or (self._drives and not (self._member and self._member.is_serving)):
             self._outdated = []
         return [*self._drives.values(), *self._outdated]

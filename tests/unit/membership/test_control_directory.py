@@ -62,11 +62,12 @@ async def until(is_so):
 
 
 @asynccontextmanager
-async def node_on(drives, etcd, member, cause=""):
+async def node_on(drives, etcd, member, cause="", *, is_starting=False):
     control = EtcdMirror(
         mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
     )
-    following, location = control_task(control.follow), ControlLocation(drives[0], drives[0])
+    following = control_task(control.follow)
+    location = ControlLocation(drives[0], drives[0], drives if is_starting else (), "own")
     async with (
         control,
         following,
@@ -75,7 +76,10 @@ async def node_on(drives, etcd, member, cause=""):
     ):
         await control.loaded.wait()
         await home.put(CLUSTER_KEY, b"c")
-        await home.open([DataDirectory(at, at.name, drive=not cause, cause=cause) for at in drives])
+        if not is_starting:
+            await home.open(
+                [DataDirectory(at, at.name, drive=not cause, cause=cause) for at in drives]
+            )
         yield home
 
 
@@ -102,6 +106,20 @@ def test_a_node_without_any_drive_keeps_its_mirror(tmp_path, is_etcd_there):
 
     asyncio.run(scenario())
     assert mirror_in(only).cluster == "c"
+
+
+def test_a_starting_node_whose_mirror_has_left_counts_as_long_as_it_has_a_drive(tmp_path):
+    only = drive(tmp_path, "a")
+
+    async def scenario():
+        async with node_on([only], MemoryEtcd(), Member(), is_starting=True) as home:
+            async with home._changing:
+                await home._move_mirror(None)
+            assert (await home.fence(1, bool), home.has_drive) == (True, True)
+            only.rename(tmp_path / "unmounted")
+            assert (await home.fence(2, bool), home.has_drive) == (False, False)
+
+    asyncio.run(scenario())
 
 
 def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
