@@ -47,7 +47,7 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.tasks import wait_for_event
+from objstore.tasks import gather, wait_for_event
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
@@ -125,7 +125,7 @@ async def open_cluster_control(
         )
         loops = control_task(home.run).add(removal.follow, health.watch_space)
         if is_managed:
-            loops.add(rebuild.run, rebuild.settle, partial(_wake_on_changes, control, node))
+            loops.add(rebuild.run, rebuild.settle, partial(_wake_on_changes, control, node, sync))
         await (await enter(node.process)).end()  # `home` starts it, and it stops last.
         await enter(following)
         await enter(home)
@@ -144,9 +144,17 @@ async def open_cluster_control(
         )
 
 
-async def _wake_on_changes(control: EtcdMirror, node: EtcdNode) -> None:
+async def _wake_on_changes(control: EtcdMirror, node: EtcdNode, sync: PeerSync) -> None:
+    """Half of the nodes can confirm changes only if they know that a further node has the current node records."""
+    changed = asyncio.Event()
+
+    def wake(_change: object) -> None:
+        node.wake()
+        changed.set()
+
     jitter = random.Random()  # noqa: S311 - spreads retries
-    await ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake()).follow()
+    view = ControlView(control, NODES, jitter=jitter, on_change=wake)
+    await gather([view.follow(), sync.poll_peers(changed)])
 
 
 class ControlHealth:

@@ -29,7 +29,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
-from objstore.tasks import TaskScope, until_tick
+from objstore.tasks import TaskScope, gather, until_tick
 
 __all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync"]
 
@@ -40,6 +40,7 @@ _RETRY_S: Final = 2.0
 _FETCHES_MAX: Final = 2
 """A second fetch from another peer covers one that hangs."""
 _FIRST_BEAT_S: Final = 2.0
+_POLL_S: Final = 0.02
 
 UPDATES: Final = SizedMethod[Cursor, Update]("control.updates", 30.0)
 """Returns what the caller's mirror lacks."""
@@ -126,6 +127,20 @@ class PeerSync:
         now_s = asyncio.get_running_loop().time()
         self._note_lags(now_s - BEHIND_S)
         self._load_at_s = now_s + LAG_S
+
+    async def poll_peers(self, changed: asyncio.Event) -> None:
+        """After each change, learn that the peers have it without waiting for their heartbeats. Runs until cancelled."""
+
+        async def poll(peer: MirrorPeer, wanted: Position) -> None:
+            with suppress(ObjstoreError, TimeoutError):
+                async with asyncio.timeout(_TICK_S):
+                    while Position.of(peer.control_position).order < wanted.order:
+                        peer.control_position = (await BEAT.call(peer, None)).control_position
+                        await asyncio.sleep(_POLL_S)
+
+        while await changed.wait():
+            changed.clear()
+            await gather(poll(p, self._mirror.position) for p in self._peers if self._is_online(p))
 
     def _tick(self) -> None:
         now_s, mirror = asyncio.get_running_loop().time(), self._mirror

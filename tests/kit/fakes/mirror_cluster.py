@@ -103,7 +103,7 @@ class _Link:
 
 
 class MirrorNode:
-    """The attributes `mirror`, `store`, `leases`, `router` and `readiness` belong to its last start."""
+    """The attributes `mirror`, `store`, `sync`, `leases`, `router` and `readiness` belong to its last start."""
 
     def __init__(self, cluster: MirrorCluster, name: str) -> None:
         self.name = name
@@ -141,7 +141,7 @@ class MirrorNode:
         self.router, self.readiness = Router(), Readiness()
         links: list[Any] = [_Link(self, node) for node in self._cluster.nodes if node is not self]
         repair = ControlRepair(self.route)
-        sync = PeerSync(self.mirror, links, repair, lambda _node: True)
+        sync = self.sync = PeerSync(self.mirror, links, repair, lambda _node: True)
         health = ControlHealth(self.mirror, repair, self.route.check_space)
         repair.register(self.router)
         sync.register(self.router)

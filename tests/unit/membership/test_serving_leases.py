@@ -67,6 +67,21 @@ def test_half_of_the_nodes_confirm_a_change_only_if_another_knows_the_voters(tmp
     play(tmp_path, scenario, 4)
 
 
+def test_a_node_learns_before_the_next_heartbeat_that_the_others_know_the_voters(tmp_path):
+    async def scenario(_cluster, first, second, *_others):
+        changed = asyncio.Event()
+        async with background(lambda: first.sync.poll_peers(changed)):
+            await asyncio.sleep(0.1)
+            await record_role(first.mirror, second.name, is_witness=False)
+            await asyncio.sleep(0.1)
+            assert not await first.leases.are_voters_known()
+            changed.set()
+            await asyncio.sleep(0.05)
+            assert await first.leases.are_voters_known()
+
+    play(tmp_path, scenario, 4)
+
+
 @pytest.mark.parametrize(("level", "is_served"), [(4, True), (3, False)])
 def test_nodes_without_data_count_only_beside_an_older_release(tmp_path, level, is_served):
     async def scenario(cluster, first, *waiting):
