@@ -11,11 +11,13 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
+from tempfile import TemporaryFile
 from threading import Thread
 from time import monotonic
 from typing import Final
 
 from objstore import machine, timeouts
+from objstore.lazy_imports import load
 
 __all__ = [
     "HANGS",
@@ -60,13 +62,10 @@ def _late_directories() -> list[Path]:
 
 
 def log_late_directories() -> None:
-    import structlog  # noqa: PLC0415 - keeps `healthcheck` fast
-
+    log = load("structlog").get_logger("objstore.drives")  # `healthcheck` starts without it.
     for path in _late_directories():
         effect = "continuing without it" if hangs(path) else "waiting, because too few others work"
-        structlog.get_logger("objstore.drives").warning(
-            "directory_hangs", directory=str(path), effect=effect
-        )
+        log.warning("directory_hangs", directory=str(path), effect=effect)
 
 
 def hangs(path: Path) -> bool:
@@ -86,8 +85,6 @@ def await_filesystem(directory: Path) -> None:
 
 def time_test_file(folder: Path, size_bytes: int) -> float:
     """Return how long it takes to write an unnamed file, sync it, and read it from the drive. Raises `OSError`."""
-    from tempfile import TemporaryFile  # noqa: PLC0415 - keeps `healthcheck` fast
-
     data, begun_s = os.urandom(size_bytes), monotonic()  # A filesystem could compress zeros.
     with TemporaryFile(dir=folder, buffering=0) as file:
         file.write(data)
