@@ -147,9 +147,9 @@ def is_copy_on_write(directory: Path) -> bool:
     return kind in _COPY_ON_WRITE or (kind == _OVERLAY and not inodes)
 
 
-def is_locked_by_others(descriptor: int) -> bool:
-    """Return whether another process has a POSIX lock on any part of a file. Works only on Linux."""
-    query = struct.pack("hhqqq", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+def is_locked_by_others(descriptor: int, offset: int = 0, size_bytes: int = 0) -> bool:
+    """Return whether another process has a POSIX lock within a range, by default the whole file. Works only on Linux."""
+    query = struct.pack("hhqqq", fcntl.F_WRLCK, os.SEEK_SET, offset, size_bytes, 0)
     kind: int = struct.unpack_from("h", fcntl.fcntl(descriptor, fcntl.F_GETLK, query))[0]
     return kind != fcntl.F_UNLCK
 

@@ -36,9 +36,10 @@ from objstore.machine import descriptors_of, sync_directory
 from objstore.model.errors import InvariantError, UnknownFormat
 from objstore.sqlite.overlay import is_overlaid, overlaid, vfs_of
 from objstore.sqlite.wal_index import (
+    IN_MEMORY,
+    INDEX_BYTES,
     IndexUnavailableError,
-    index_of,
-    memory_index,
+    connect_in_memory,
     needs_memory_index,
 )
 
@@ -60,8 +61,6 @@ _FIXED_IN: Final = (3, 51, 3)
 _BACK_PORTS: Final = ((3, 44, 6), (3, 50, 7))
 _OWNER_ONLY: Final = stat.S_IRUSR | stat.S_IWUSR
 PAGE_BYTES: Final = 4096
-INDEX_BYTES: Final = 128 * 1024
-"""Bytes to preallocate for the WAL index (`-shm`). Enough for a 64 MiB WAL; a WAL exceeds that only if checkpoints stall."""
 STATEMENT_CACHE_SIZE: Final = 256
 """The number of prepared statements that a write connection caches.
 
@@ -120,14 +119,14 @@ def open_writer(
             _allocate_index(path)
         return connection
 
-    connection = _with_index(path, connect, in_memory=in_memory, starts_wal=True)
+    connection = _with_index(path, connect, in_memory=in_memory, is_writer=True)
     if is_new:
         sync_directory(path.parent)
     return connection
 
 
 def _with_index(
-    path: Path, connect: Callable[[], apsw.Connection], *, in_memory: bool, starts_wal: bool = False
+    path: Path, connect: Callable[[], apsw.Connection], *, in_memory: bool, is_writer: bool = False
 ) -> apsw.Connection:
     """Connect with the WAL index beside the database, or in memory if that is requested or the file cannot be mapped."""
     if not in_memory:
@@ -137,8 +136,7 @@ def _with_index(
             is_unmapped = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMMAP
             if not is_unmapped or vfs_of(path) or "/proc" in machine.LACKING:
                 raise
-    with memory_index(path, starts_wal=starts_wal):
-        return connect()
+    return connect_in_memory(path, connect, is_writer=is_writer)
 
 
 @contextmanager
@@ -336,8 +334,9 @@ def _may_be_open(path: Path) -> bool:
 
 def _allocate_index(path: Path) -> None:
     """Preallocate the WAL index (`-shm` file) if this process has it open, so that a full drive cannot cause SIGBUS."""
-    for descriptor in descriptors_of(index_of(path))[:1]:
-        _allocate(descriptor)
+    for descriptor in descriptors_of(Path(f"{path}-shm"))[:1]:
+        if path.absolute().parent not in IN_MEMORY:
+            _allocate(descriptor)
 
 
 def _allocate(descriptor: int) -> None:

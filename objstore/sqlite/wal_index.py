@@ -2,11 +2,15 @@
 
 Some filesystems have no shared memory maps. On a full copy-on-write filesystem, a write to one kills the process with SIGBUS. The
 index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, provided that all
-processes use the same one. `memory_index` verifies that by their locks.
+processes use the same one. They verify that by their locks. One that has another `/dev/shm` gets the index from `index_socket`.
 
 SQLite has no setting for the place. But it appends `-shm` to the path of a process's first connection to a file, and shares that
-index among the later ones. So a short-lived *anchor* connection opens the database and the WAL through a symbolic link to their
-directory, which then changes to the folder of the index.
+descriptor among the later ones. So a short-lived *anchor* connection opens the database and the WAL through a symbolic link to
+their directory, which then changes to a folder with a placeholder. A lock stops SQLite before it maps the placeholder, and `dup2`
+replaces that with the index.
+
+The same lock on the `-shm` file beside the database keeps release 0.4.0 and other programs from building a second index there.
+The locked bytes are those of https://sqlite.org/walformat.html#wal_locks.
 """
 
 from __future__ import annotations
@@ -16,29 +20,47 @@ import fcntl
 import os
 import shutil
 import stat
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+import struct
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
 from functools import cache
+from itertools import chain
 from pathlib import Path
+from secrets import randbelow
 from tempfile import gettempdir
-from time import sleep
+from time import monotonic, sleep
 from typing import Final
+from weakref import WeakValueDictionary, finalize
 
 import apsw
 
 from objstore import machine
+from objstore.free_space import NO_ROOM
+from objstore.sqlite.index_socket import offer_index, offered_indexes, remove_sockets
 
-__all__ = ["IN_MEMORY", "IndexUnavailableError", "index_of", "memory_index", "needs_memory_index"]
+__all__ = [
+    "INDEX_BYTES",
+    "IN_MEMORY",
+    "IndexUnavailableError",
+    "connect_in_memory",
+    "index_of",
+    "needs_memory_index",
+]
 
+INDEX_BYTES: Final = 128 * 1024
+"""Bytes to preallocate for the WAL index (`-shm`). Enough for a 64 MiB WAL; a WAL exceeds that only if checkpoints stall."""
 IN_MEMORY: Final[set[Path]] = set()
 """The directories of the databases that this process has opened with an index in memory."""
 _MEMORY: Final = Path("/dev/shm")  # noqa: S108 - `_is_trusted` checks each folder in it
 _PREFIX: Final = "objstore-wal-index-"
 _VFS_NAME: Final = "objstore-anchor"
 _WAL_VERSION_OFFSET: Final = 18
-_ATTEMPTS: Final = 100
-_RETRY_S: Final = 0.01
-_BUSY_MS: Final = 2_000
+_INDEX_NAME: Final = "index-shm"
+_WRITE_LOCK: Final = 120
+_IN_USE_LOCK: Final = 128
+_BUSY_S: Final = 3.0
+_RETRY_MS: Final = 20
+_HOLDS: Final[WeakValueDictionary[Path, _Hold]] = WeakValueDictionary()
 
 
 class IndexUnavailableError(apsw.Error):
@@ -49,7 +71,7 @@ def index_of(path: Path) -> Path:
     """Return the path of an open database's index."""
     with suppress(OSError):
         if _is_trusted(folder := _folder_of(path), path):
-            return next(folder.glob("*-shm"), Path(f"{path}-shm"))
+            return next(folder.glob(_INDEX_NAME), Path(f"{path}-shm"))
     return Path(f"{path}-shm")
 
 
@@ -59,63 +81,155 @@ def needs_memory_index(path: Path) -> bool:
     return is_due and "/proc" not in machine.LACKING
 
 
-@contextmanager
-def memory_index(path: Path, *, starts_wal: bool) -> Iterator[None]:
-    """Give the index in memory to the connections that first read a database within this block. Raises `apsw.Error`.
-
-    A new or restored database is not in WAL mode and has no index, unless `starts_wal` is set.
-    """
+def connect_in_memory(
+    path: Path, connect: Callable[[], apsw.Connection], *, is_writer: bool
+) -> apsw.Connection:
+    """Give the index in memory to the connection that `connect` opens and reads from. Raises `apsw.Error`."""
     real = path.resolve()
+    if not _has_wal(real):  # It is new or restored.
+        if not is_writer:
+            return connect()
+        with closing(apsw.Connection(str(real))) as connection:
+            connection.pragma("journal_mode", "WAL")
     with ExitStack() as stack:
-        file = apsw.VFSFile(
-            "", str(real), [apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_MAIN_DB, 0]
-        )
-        stack.callback(file.xClose)
-        has_wal = file.xRead(1, _WAL_VERSION_OFFSET) == b"\2"
-        if starts_wal and not has_wal:
-            with closing(apsw.Connection(str(real))) as connection:
-                connection.pragma("journal_mode", "WAL")
         try:
-            if starts_wal or has_wal:
-                folder = _enter_folder(stack, real)
-                if _may_use(folder / f"{real.name}-shm", real, file):
-                    _point(folder / "link", real.parent)
-                    name = str(folder / "link" / real.name)
-                    anchor = apsw.Connection(name, flags=apsw.SQLITE_OPEN_READWRITE, vfs=_VFS_NAME)
-                    stack.enter_context(closing(anchor)).set_busy_timeout(_BUSY_MS)
-                    anchor.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-                    anchor.pragma("user_version")
-                    IN_MEMORY.add(path.absolute().parent)
+            hold = _attach(stack, real, _enter_folder(stack, real))
         except OSError as error:
             raise IndexUnavailableError(
-                f"on this filesystem, SQLite needs shared memory in {_MEMORY}, so mount a writable tmpfs there: {error}"
+                f"on this filesystem, SQLite needs shared memory in {_MEMORY}, so mount a tmpfs with free space there: {error}"
             ) from error
-        yield
+        IN_MEMORY.add(path.absolute().parent)
+        connection = connect()
+        if hold and is_writer:
+            hold.offer()
+        # SQLite releases a function, and so the hold, after it has closed the connection's files.
+        connection.create_scalar_function("objstore_index_hold", lambda *_: id(hold))
+        return connection
 
 
-def _may_use(index: Path, path: Path, file: apsw.VFSFile) -> bool:
-    """Return False if an older release uses the index beside the database. The lock on `file` shows this process to others."""
-    for _ in range(_ATTEMPTS):  # Another process may be opening or closing the database.
-        with suppress(apsw.BusyError):
-            file.xLock(apsw.SQLITE_LOCK_SHARED)
-            if _is_in_use(index) or machine.descriptors_of(Path(f"{index} (deleted)")):
-                return True
-            if not any(map(machine.is_locked_by_others, machine.descriptors_of(path)[:1])):
-                return True
-            if machine.is_copy_on_write(path.parent) and _is_in_use(Path(f"{path}-shm")):
-                return False
-            file.xUnlock(apsw.SQLITE_LOCK_NONE)
-        sleep(_RETRY_S)
+class _Hold:
+    """The lock and the socket beside a database. They last as long as this process has a connection to it."""
+
+    def __init__(self, path: Path, index: int, beside: int) -> None:
+        self._path, self._stack, self._is_offered = path, ExitStack(), False
+        finalize(self, self._stack.close)
+        self._stack.callback(os.close, os.dup(beside))
+        self._index = _open(self._stack, Path(f"/proc/self/fd/{index}"), os.O_PATH)
+
+    def offer(self) -> None:
+        if not self._is_offered:
+            with suppress(OSError, RuntimeError):  # A server must also start on a full volume.
+                self._stack.enter_context(offer_index(self._path, self._index))
+                self._is_offered = True
+
+
+def _has_wal(path: Path) -> bool:
+    """Read the header through SQLite, which keeps this process's locks when it closes the file."""
+    file = apsw.VFSFile("", str(path), [apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_MAIN_DB, 0])
+    try:
+        return file.xRead(1, _WAL_VERSION_OFFSET) == b"\2"
+    finally:
+        file.xClose()
+
+
+def _attach(stack: ExitStack, path: Path, folder: Path) -> _Hold | None:
+    """Leave an anchor with the right index in `stack`. Its lock on the database shows this process to others."""
+    placeholder = folder / f"{path.name}-shm"
+    deadline = monotonic() + _BUSY_S
+    while monotonic() < deadline:  # Another process may be opening or closing the database.
+        with suppress(apsw.BusyError, BlockingIOError), ExitStack() as attempt:
+            hold = _HOLDS.get(folder)
+            _block_recovery(own := _create(attempt, placeholder, path))
+            _point(folder / "link", path.parent)
+            name = str(folder / "link" / path.name)
+            anchor = apsw.Connection(name, flags=apsw.SQLITE_OPEN_READWRITE, vfs=_VFS_NAME)
+            attempt.enter_context(closing(anchor)).config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+            with suppress(apsw.ProtocolError):
+                anchor.pragma("user_version")
+                if not os.fstat(own).st_nlink:  # SQLite may have created an unlocked one.
+                    continue
+                stack.push(attempt.pop_all())
+                return hold  # This process already has the index.
+            for target in set(machine.descriptors_of(placeholder)) - {own}:
+                hold = _install_index(path, folder, target)
+                fcntl.lockf(target, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, _IN_USE_LOCK)
+                stack.push(attempt.pop_all())
+                return hold
+        sleep(randbelow(_RETRY_MS) / 1000)
     raise IndexUnavailableError(
-        f"it is in use by a process whose shared memory is not in this {_MEMORY}. Run the command in the server's "
-        f"container (`docker exec`), or restart the server if {_MEMORY} was emptied"
+        f"it is in use by a process that has another {_MEMORY} and does not respond on a socket beside the file. "
+        "Run commands in the server's container (`docker exec`), or stop that process"
     )
 
 
+def _install_index(path: Path, folder: Path, target: int) -> _Hold | None:
+    """Make the descriptor `target` refer to the index that others use, or to a new one. Raises `BlockingIOError` for a retry.
+
+    This process has no locks on any index of the database yet, so it may open and close them.
+    """
+    local = folder / _INDEX_NAME
+    with ExitStack() as stack:
+        try:
+            beside = _create(stack, Path(f"{path}-shm"), path)
+        except OSError as error:
+            kind = apsw.FullError if error.errno in NO_ROOM else apsw.CantOpenError
+            raise kind(str(error)) from error
+        if machine.is_copy_on_write(path.parent):  # Elsewhere, no process can map that file.
+            is_blocked = machine.is_locked_by_others(beside, size_bytes=1)
+            if not is_blocked and machine.is_locked_by_others(beside, _IN_USE_LOCK):
+                os.dup2(beside, target, inheritable=False)  # An older release was first.
+                return None
+            _block_recovery(beside)
+        found = next(filter(_is_locked, chain([local], offered_indexes(path, stack))), None)
+        if found:
+            index = _open(stack, found, os.O_RDWR | (os.O_NOFOLLOW if found == local else 0))
+        elif machine.is_locked_by_others(machine.descriptors_of(path)[0]):
+            raise BlockingIOError
+        else:
+            remove_sockets(path)
+            local.unlink(missing_ok=True)
+            machine.reserve(index := _create(stack, local, path), INDEX_BYTES)
+        os.dup2(index, target, inheritable=False)
+        hold = _HOLDS[folder] = _Hold(path, index, beside)
+        if found != local:  # A server that restarts may need the index from this process.
+            hold.offer()
+        return hold
+
+
+def _open(stack: ExitStack, file: Path, flags: int) -> int:
+    stack.callback(os.close, descriptor := os.open(file, flags, 0o600))
+    return descriptor
+
+
+def _create(stack: ExitStack, file: Path, path: Path) -> int:
+    """Open a file. If it is new, give it the owner and the mode of the database at `path`."""
+    try:
+        descriptor = _open(stack, file, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+    except FileExistsError:
+        return _open(stack, file, os.O_RDWR | os.O_NOFOLLOW)
+    with suppress(OSError):
+        database = path.stat()
+        os.fchmod(descriptor, database.st_mode & 0o666)
+        os.fchown(descriptor, database.st_uid, database.st_gid)
+    return descriptor
+
+
+def _block_recovery(descriptor: int) -> None:
+    """Keep SQLite from building an index in a file. Closing other descriptors does not drop this kind of lock.
+
+    It starts at byte 0, which distinguishes it from SQLite's locks.
+    """
+    lock = struct.pack("hhqqq", fcntl.F_RDLCK, os.SEEK_SET, 0, _WRITE_LOCK + 1, 0)
+    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, lock)
+
+
 def _is_in_use(index: Path) -> bool:
-    if machine.descriptors_of(index):
-        return True
-    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW
+    return bool(machine.descriptors_of(index)) or _is_locked(index)
+
+
+def _is_locked(index: Path) -> bool:
+    """Return whether another process uses an index. This drops the locks that this process has on it."""
+    flags = os.O_RDONLY | os.O_NONBLOCK
     with suppress(FileNotFoundError), os.fdopen(os.open(index, flags), "rb") as file:
         return machine.is_locked_by_others(file.fileno())
     return False
@@ -156,8 +270,7 @@ def _enter_folder(stack: ExitStack, path: Path) -> Path:
 def _lock(stack: ExitStack, folder: Path, operation: int) -> bool:
     """Return False if another process has removed the folder."""
     with suppress(FileNotFoundError):
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        stack.callback(os.close, descriptor)
+        descriptor = _open(stack, folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         fcntl.flock(descriptor, operation)
         return os.fstat(descriptor).st_nlink > 0
     return False
@@ -174,7 +287,7 @@ def _remove_unused() -> None:
         with suppress(OSError), ExitStack() as stack:
             is_own = os.geteuid() in {0, folder.lstat().st_uid}
             is_locked = is_own and _lock(stack, folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if is_locked and not any(map(_is_in_use, folder.glob("*-shm"))):
+            if is_locked and not any(map(_is_in_use, folder.glob(_INDEX_NAME))):
                 shutil.rmtree(folder)
 
 
@@ -186,6 +299,9 @@ def _point(link: Path, target: Path) -> None:
 class _AnchorVfs(apsw.VFS):
     def xFullPathname(self, name: str) -> str:  # noqa: N802 - SQLite's name
         return name  # SQLite would resolve the link.
+
+    def xSleep(self, microseconds: int) -> int:  # noqa: N802 - SQLite's name
+        return microseconds  # SQLite would wait 10 seconds for the lock on the placeholder.
 
     def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> apsw.VFSFile:  # noqa: N802 - SQLite's name
         file = apsw.VFSFile("", name, flags)

@@ -55,5 +55,5 @@ def volume_notices(directory: Path) -> Iterator[str]:
     if directory.absolute() in IN_MEMORY:
         yield (
             "has no reliable shared memory maps (mmap), so SQLite uses /dev/shm: "
-            "run backup and check on this machine, and in the same container"
+            "backup and check of release 0.4.0 or older fail while this server runs"
         )

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.model.limits import KIB, MIB
+from objstore.sqlite.wal_index import index_of
 from tests.kit.machines.filesystems import mounted
 from tests.kit.machines.fork_server import run_program
 from tests.kit.machines.tuning import BUSY_MACHINE
 from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
+from tests.needs import MOUNTING
 from tests.tiers import extended
 
 pytestmark = pytest.mark.system
@@ -26,6 +32,24 @@ NOTICES = {
     "mergerfs": "/dev/shm",
     "exfat": "no hard links",
 }
+CONTAINER = (
+    *MOUNTING,
+    "sh",
+    "-ec",
+    """
+cd "$0"; mount -t tmpfs -o size=64m tmpfs /dev/shm
+mkdir -p "$0"; mount --no-canonicalize --rbind . "$0"; cd /; TMPDIR="$0" exec "$@"
+""",
+)
+"""Runs a command with its own /dev/shm. The first argument is a directory that stays visible."""
+HOLD = """
+import pathlib, sys
+from objstore.sqlite.file import open_reader
+reader = open_reader(pathlib.Path(sys.argv[1]), cache_kib=64)
+print(version := reader.pragma("data_version"), flush=True)
+sys.stdin.read()
+print(reader.pragma("data_version") != version, reader.pragma("integrity_check"))
+"""
 
 
 def succeeds(call, **arguments):
@@ -106,3 +130,41 @@ def test_life_cycle(tmp_path, kind, drives, workers):
         run("restore", *backups.glob("2*"), *(f"--to={path}" for path in restored))
         with WarmServer(restored, tuned=BUSY_MACHINE) as server:
             assert_intact(server)
+
+
+@pytest.mark.parametrize(
+    ("kind", "drives"), [("btrfs", 1), extended("btrfs", 4), extended("mergerfs", 1)]
+)
+def test_commands_in_another_container(tmp_path, kind, drives):
+    python = [*CONTAINER, tmp_path, sys.executable]
+    with mounted(kind, tmp_path / "a", 400 * drives) as top, ThreadPoolExecutor(1) as thread:
+        dirs = [top / f"d{number}" for number in range(drives)]
+        with WarmServer(
+            dirs, buckets="files", arguments=["--workers", "2"], tuned=BUSY_MACHINE
+        ) as server:
+            s3, count = server.client(), 0
+            for words in (["check"], ["backup", "--to", tmp_path / "backups"]):
+                saved = count
+                command = thread.submit(
+                    subprocess.check_call,
+                    [*python, Path(sys.executable).with_name("objstore-node"), *words, *dirs],
+                )
+                while not command.done():
+                    s3.put_object(Bucket="files", Key=str(count), Body=KEPT["small"])
+                    count += 1
+                command.result()
+
+            # A server that restarts gets the index from the command.
+            hold = [*python, "-c", HOLD, dirs[0] / "catalog.sqlite"]
+            with subprocess.Popen(hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
+                assert reader.stdout.readline()
+                server.kill()
+                index_of(dirs[0] / "catalog.sqlite").unlink()
+                server.start().client().put_object(Bucket="files", Key="late", Body=b"")
+                assert reader.communicate()[0] == b"True ok\n"
+    restored = [tmp_path / f"restored{number}" for number in range(drives)]
+    run("restore", *tmp_path.glob("backups/2*"), *(f"--to={path}" for path in restored))
+    with WarmServer(restored, tuned=BUSY_MACHINE) as server:
+        pages = server.client().get_paginator("list_objects_v2").paginate(Bucket="files")
+        keys = sorted(map(int, pages.search("Contents[].Key")))
+        assert keys == list(range(max(saved, len(keys))))

@@ -12,7 +12,6 @@ import apsw
 from objstore.model.errors import UnknownFormat
 from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.format import FileFormat, migrate
-from objstore.sqlite.wal_index import index_of
 
 __all__ = [
     "BASE_FORMAT",
@@ -105,5 +104,5 @@ def identity_of(path: Path) -> FileIdentity:
     A caller compares them with earlier values to detect that the open files were deleted or replaced, for example when a
     directory was wiped. The WAL is included because a database without its WAL looks like an older state.
     """
-    names = path, Path(f"{path}-wal"), index_of(path)
+    names = path, Path(f"{path}-wal"), Path(f"{path}-shm")
     return tuple((status.st_dev, status.st_ino) for status in map(os.stat, names))

@@ -23,6 +23,13 @@ machine.is_copy_on_write = lambda _: True
 reader = open_reader(path := pathlib.Path(sys.argv[1]), cache_kib=64)
 print(reader.execute("SELECT a FROM t").get, index_of(path))
 """
+PLAIN_READ = """
+import apsw, sys
+class Impatient(apsw.VFS):
+    def xSleep(self, microseconds): return microseconds
+vfs = Impatient("impatient", "")
+print(apsw.Connection(sys.argv[1], vfs="impatient").execute("SELECT a FROM t").get)
+"""
 
 
 @pytest.fixture
@@ -50,14 +57,33 @@ def test_threads_and_processes_share_the_index_in_memory(path):
     assert len(machine.descriptors_of(path)) < 10
     assert read_in_another_process(path).stdout == f"7 {index_of(path)}\n"
     assert index_of(path).exists()
-    assert {one.name for one in path.parent.iterdir()} == {"a.sqlite", "a.sqlite-wal"}
+    assert path.with_name("a.sqlite-shm").stat().st_size == 0
+
+
+def test_the_index_is_still_shared_after_its_removal(path):
+    """systemd empties /dev/shm at logout."""
+    shutil.rmtree(index_of(path).parent)
+    assert read(path) == 7
+    assert read_in_another_process(path).stdout.startswith("7 ")
 
 
 def test_a_process_that_does_not_see_the_index_is_refused(path):
-    """Another container has its own /dev/shm."""
     shutil.rmtree(index_of(path).parent)
+    next(path.parent.glob("*-socket-*")).unlink()
     assert "docker exec" in read_in_another_process(path).stderr
     assert read(path) == 7
+
+
+def test_other_programs_are_locked_out_until_the_last_connection_closes(path):
+    path = path.with_name("b.sqlite")
+    command = [sys.executable, "-c", PLAIN_READ, path]
+    with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
+        writer.execute("CREATE TABLE t (a); INSERT INTO t VALUES (7)")
+        reader = open_reader(path, cache_kib=64)
+    with closing(reader):
+        assert b"ProtocolError" in subprocess.run(command, capture_output=True, check=False).stderr
+    assert subprocess.check_output(command) == b"7\n"
+    assert not list(path.parent.glob("b.sqlite-socket-*"))
 
 
 @pytest.mark.parametrize("path", [False], indirect=True)
