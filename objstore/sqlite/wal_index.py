@@ -99,6 +99,11 @@ def connect_in_memory(
                 f"on this filesystem, SQLite needs shared memory in {_MEMORY}, so mount a tmpfs with free space there: {error}"
             ) from error
         IN_MEMORY.add(path.absolute().parent)
+        if is_writer:  # It has no busy timeout, but another process may be rebuilding the index.
+            with closing(apsw.Connection(str(real))) as patient:
+                patient.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+                patient.set_busy_timeout(int(_BUSY_S * 1000))
+                patient.pragma("user_version")
         connection = connect()
         if hold and is_writer:
             hold.offer()
