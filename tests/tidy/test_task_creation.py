@@ -8,6 +8,7 @@ UNOWNED = re.compile(r"loop(\(\))?\.create_task\(|ensure_future\(|\bThread\(")
 ALLOWED = {
     "threads that may never return from a hung drive": ["survey"],
     "the supervisor": ["tasks"],
+    "a thread that retries after each error, and also runs in commands": ["sqlite/index_socket"],
     "one call or request, whose caller receives the error": [
         "admin/api",
         "membership/recovery/command",
