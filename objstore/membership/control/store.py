@@ -47,7 +47,7 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.tasks import gather, wait_for_event
+from objstore.tasks import background, wait_for_event
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
@@ -154,7 +154,8 @@ async def _wake_on_changes(control: EtcdMirror, node: EtcdNode, sync: PeerSync) 
 
     jitter = random.Random()  # noqa: S311 - spreads retries
     view = ControlView(control, NODES, jitter=jitter, on_change=wake)
-    await gather([view.follow(), sync.poll_peers(changed)])
+    async with background(view.follow):
+        await sync.poll_peers(changed)
 
 
 class ControlHealth:
