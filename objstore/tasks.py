@@ -19,8 +19,11 @@ import structlog
 
 __all__ = [
     "FEW_RESTARTS",
+    "QUIET_S",
     "SUPERVISOR",
+    "Changes",
     "Loop",
+    "Pacer",
     "TaskScope",
     "TaskSupervisor",
     "background",
@@ -41,6 +44,8 @@ Loop: TypeAlias = Callable[[], Coroutine[Any, Any, object]]
 
 FEW_RESTARTS: Final = 2
 """A loop that fails again after this many restarts in a row counts as failing."""
+QUIET_S: Final = 10.0
+"""The period of a loop that only waits for a change. It bounds the delay if a notification is missing."""
 _BACKOFF_S: Final = 0.1
 _BACKOFF_S_MAX: Final = 10.0
 _RECOVERED_S: Final = 10.0
@@ -72,6 +77,33 @@ async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
             return await event.wait()
     except TimeoutError:
         return False
+
+
+class Changes:
+    """Announces that some state has changed. Take `next` before reading that state, so that no later change is missed."""
+
+    def __init__(self) -> None:
+        self.next = asyncio.Event()
+
+    def notify(self) -> None:
+        self.next.set()
+        self.next = asyncio.Event()
+
+
+class Pacer:
+    """Paces one polling loop, and skips the rounds that would find nothing new. Create it before the first round."""
+
+    def __init__(self, changes: Changes) -> None:
+        self._changes, self._changed = changes, changes.next
+
+    async def pause(self, period_s: float, *, is_quiet: bool) -> None:
+        """Wait for the next tick. If only a change can give the loop work (`is_quiet`), also wait for one since the last pause."""
+        now_s = asyncio.get_running_loop().time
+        tick_s = now_s() + until_tick(period_s)
+        if is_quiet:
+            await wait_for_event(self._changed, until_tick(QUIET_S))
+        await asyncio.sleep(tick_s - now_s())
+        self._changed = self._changes.next
 
 
 @dataclass(eq=False)

@@ -73,7 +73,7 @@ from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
 from objstore.survey import hangs
-from objstore.tasks import shielded
+from objstore.tasks import Changes, shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
 
@@ -132,6 +132,7 @@ class DataDirectories:
             for planned in plan.places
         ]
         self.drives: dict[DriveId, Drive] = {}
+        self.changes = Changes()
         self.cluster_id = plan.store or os.urandom(16).hex()
         self.node_id = plan.node or NodeId(os.urandom(8).hex())
         """ID of this node, generated at its first startup."""
@@ -395,6 +396,7 @@ class DataDirectories:
     def take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         drive, data_dir.drive, data_dir.cause = data_dir.drive, None, cause
         self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, cause)
+        self.changes.notify()
         if drive is not None:
             drive.close(cancels=False)
 
@@ -445,6 +447,7 @@ class DataDirectories:
     def put_into_service(self, data_dir: DataDirectory) -> None:
         if data_dir.drive is not None:
             self.drives[data_dir.slot] = data_dir.drive
+            self.changes.notify()
 
     def _open(self, data_dir: DataDirectory, *, expected: DriveId | None = None) -> None:
         try:

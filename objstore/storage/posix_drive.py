@@ -94,6 +94,7 @@ class PosixDrive:
         self._shards = shards
         self._clock = clock
         self._lock_fd = lock_fd
+        self.on_failure: Callable[[], None] = lambda: None
         self._threads = Threads(threads, f"drive-{identity.drive_id}")
         self._threads_count = threads
         self._status_thread = Threads(1, f"status-{identity.drive_id}")
@@ -346,6 +347,8 @@ class PosixDrive:
         flow, size_bytes = self._waiting.pop(call)
         flow.end(monotonic(), size_bytes)
         self._intervals.pop(call, None)
+        if self._shards.failure:
+            self.on_failure()
 
     def _schedule_maintenance(self) -> None:
         if self._maintenance_timer is None:
