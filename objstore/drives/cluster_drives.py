@@ -16,7 +16,7 @@ import msgspec
 from objstore.cluster.failure_detector import Health
 from objstore.drives.directories import DataDirectories
 from objstore.drives.probes import ECHO
-from objstore.drives.published import PublishedDirectory, published_directories
+from objstore.drives.published import PublishedDirectory, digest_of, published_directories
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.drive_service import DriveService
@@ -28,7 +28,7 @@ from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.verdict import DriveReport
-from objstore.tasks import TaskScope, until_tick
+from objstore.tasks import Changes, Pacer, TaskScope
 
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
@@ -37,6 +37,7 @@ DIRECTORIES: Final = Method[str, list[PublishedDirectory]](
 )
 """The RPC that lists a node's drives. The request is the caller's store ID; a node of another store returns an empty list."""
 _POLL_S: Final = 1.0
+"""The interval for fetching a node's drive list while its heartbeats show another one."""
 _OFFLINE_POLL_S: Final = 0.2
 """The interval for polling a node's drive list while the node or one of its drives is offline.
 
@@ -60,6 +61,9 @@ def register_drives(router: Router, directories: DataDirectories) -> None:
 
 
 class _FailureDetector(Protocol):
+    changes: Changes
+    drive_digests: dict[NodeId, int]
+
     def health(self, node: NodeId) -> Health: ...
 
 
@@ -144,6 +148,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     async def follow(self) -> None:
         followed: set[_Node] = set()
+        pacer = Pacer(self._detector.changes)
         async with TaskScope() as tasks:
             while True:
                 self._track_peers()
@@ -151,7 +156,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 for node in current - followed:
                     tasks.add(partial(self._follow, node), may_return=True)
                 followed = current
-                await asyncio.sleep(until_tick(_HEALTH_S))
+                await pacer.pause(_HEALTH_S, is_quiet=True)
 
     def _track_peers(self) -> None:
         if list(self._nodes) != list(self._peers):
@@ -162,12 +167,13 @@ class ClusterDrives(Mapping[DriveId, Drive]):
             self._merge()
 
     async def _follow(self, node: _Node) -> None:
+        pacer = Pacer(self._detector.changes)
         while node in self._nodes.values():
-            is_whole = node.is_polled and node.is_reachable and not node.has_offline_drive
-            await asyncio.sleep(until_tick(_POLL_S if is_whole else _OFFLINE_POLL_S))
+            period_s = _POLL_S if node.is_whole else _OFFLINE_POLL_S
+            await pacer.pause(period_s, is_quiet=node.is_current)
             if node.has_changed:
                 self._merge()
-            if node.is_reachable:
+            if node.is_reachable and not node.is_current:
                 await self._refresh(node)
 
     async def _refresh(self, node: _Node) -> None:
@@ -196,6 +202,7 @@ class _Node:
         self.published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
         self._was_reachable = False
+        self._digest = 0
         self.is_polled = False
         """Whether the last request for the node's drive list succeeded."""
 
@@ -210,8 +217,13 @@ class _Node:
         return self.is_reachable != self._was_reachable
 
     @property
-    def has_offline_drive(self) -> bool:
-        return any(entry.cause for entry in self.published)
+    def is_whole(self) -> bool:
+        return self.is_polled and self.is_reachable and not any(e.cause for e in self.published)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether all drives are in service, and the node's last heartbeat confirms the list."""
+        return self.is_whole and self._digest == self._detector.drive_digests.get(self.peer.node_id)
 
     @property
     def health(self) -> Health:
@@ -220,7 +232,7 @@ class _Node:
     async def poll(self) -> bool:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive's new ID counts as a change."""
         published = await DIRECTORIES.call(self.peer, self._store)
-        self.is_polled = True
+        self.is_polled, self._digest = True, digest_of(published)
         known = {entry.slot: entry.without_latency() for entry in self.published}
         before, self.published = self._drives, published
         self._drives = {

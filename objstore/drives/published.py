@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
+import xxhash
+from msgspec.structs import astuple
 
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.model.names import DriveId
@@ -12,7 +15,7 @@ from objstore.storage.drive import Drive
 from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.verdict import DriveReport
 
-__all__ = ["OFFLINE", "PublishedDirectory", "published_directories"]
+__all__ = ["OFFLINE", "PublishedDirectory", "digest_of", "published_directories"]
 
 OFFLINE: Final = "offline"
 
@@ -34,6 +37,18 @@ class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
 
 def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:
     return [_shared(directories.drives[data_dir.slot], data_dir) for data_dir in directories.listed]
+
+
+def digest_of(listed: Sequence[PublishedDirectory]) -> int:
+    """Return a hash of a list. Its durations are rounded to 0.1 s, because they keep changing on an idle drive."""
+    rounded = [
+        (
+            astuple(one)[:-1],
+            [round(x, 1) if isinstance(x, float) else x for x in astuple(one.report)],
+        )
+        for one in listed
+    ]
+    return xxhash.xxh3_64_intdigest(msgspec.msgpack.encode(rounded))
 
 
 def _shared(drive: Drive, data_dir: DataDirectory) -> PublishedDirectory:

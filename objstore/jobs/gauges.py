@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from objstore import timeouts
+from objstore.free_space import EXHAUSTED
 from objstore.jobs.job import COUNTED_MAX, Job, JobState, Scope
 from objstore.jobs.repair import survives
 from objstore.metadata.catalog import Catalog
@@ -26,6 +27,7 @@ __all__ = ["DriveGauges", "ImportGauges", "RepairGauges"]
 
 _TIMEOUT_S: Final = 5.0
 _REMOTE_S_MAX: Final = 15.0
+_CALM_S: Final = 5
 _FILL_BYTES_PER_S: Final = 256 * MIB
 """The assumed highest rate at which a drive fills up."""
 _OFFLINE: Final = DriveUsage(0, 0, 0, 0, 0, 0)
@@ -92,6 +94,15 @@ class DriveGauges(Job):
         low = (slot for slot, usage in self.usages.items() if not usage.takes_bytes(0))
         self._on_remote_low(frozenset(drives[s].drive_id for s in low if s not in self._local))
         return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Wait up to `_CALM_S` while no drive can fill up in that time, and the local ones stay in service."""
+        local, ample_bytes = dict(self._local), _CALM_S * _FILL_BYTES_PER_S
+        has_room = all(usage.takes(ample_bytes) for usage in self.usages.values())
+        for _ in range(_CALM_S):
+            await super().wait_for_work()
+            if not has_room or EXHAUSTED or self._local != local:
+                return
 
     async def _poll(self, slot: DriveId, drive: Drive) -> None:
         before = self.usages.get(slot, _OFFLINE)

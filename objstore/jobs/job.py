@@ -14,6 +14,7 @@ from objstore.jobs.heal_progress import HealProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.observability.metrics import Gauge
+from objstore.tasks import until_tick
 
 __all__ = ["COUNTED_MAX", "NO_BUCKET", "Job", "JobState", "JobStatus", "Pause", "Scope"]
 
@@ -21,6 +22,7 @@ NO_BUCKET: Final = BucketId(bytes(16))
 """The bucket ID of catalog commands that address a whole partition."""
 COUNTED_MAX: Final = 1000
 """A status counts a queue up to this length."""
+_TICK_S: Final = 0.5
 
 Pause = Callable[[float], Awaitable[None]]
 
@@ -98,7 +100,9 @@ class Job(ABC):
         """Do one unit of work. It can be cancelled at any point. If it raises, the runner retries with backoff."""
 
     async def wait_for_work(self) -> None:
-        await self.pause(self.interval_s)
+        """End the interval on a tick, on which the process wakes anyway."""
+        is_exact = self._pause is not None or self.interval_s < 2 * _TICK_S
+        await self.pause(self.interval_s + (0 if is_exact else until_tick(_TICK_S) - _TICK_S))
 
     async def status(self) -> JobStatus | None:
         """Return what this node knows about the job's progress. Every node is asked, whatever the scope.

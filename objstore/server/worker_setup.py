@@ -46,6 +46,7 @@ def make_workers(
         process.metrics,
         directories=lambda: [one.without_latency() for one in published_directories(directories)],
         forget=backend.writes.forget,
+        changes=directories.changes,
     )
     workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)

@@ -287,6 +287,7 @@ ADDED = {
     "control.lease": (Method, [pack("n")], [pack([0, 0, 7, 0])]),
     "control.release": (Method, [pack("n")], [b""]),
     "control.confirm": (Method, [pack([0, 0, 7, 0])], [pack({"n": 1.5})]),
+    "worker.peer-health": (Method, [pack({"n": [0, 7]})], [pack({"n": [2, 7]})]),
     "worker.drive-full": (Method, [pack("/mnt/a")], [b""]),
     "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),
     "worker.propagate-iam-write": (Method, [pack(["iam/key", 7, False])], [b""]),

@@ -15,7 +15,6 @@ The mirror can lag. Safety must not depend on its being current, except through 
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
@@ -33,6 +32,7 @@ from objstore.cluster.control.lineage import (
     contains,
     has_write,
     make_stamp,
+    new_session,
     newest_write,
 )
 from objstore.cluster.control.mirror_files import MirrorFiles
@@ -62,7 +62,7 @@ from objstore.model.errors import (
     StorageFull,
     Unavailable,
 )
-from objstore.tasks import wait_for_event
+from objstore.tasks import Changes, wait_for_event
 
 __all__ = ["EtcdMirror", "Relay"]
 
@@ -112,12 +112,14 @@ class EtcdMirror:
         self._delay_s = RETRY_MIN_S
         self._retry_now = asyncio.Event()
         self._attempted = asyncio.Event()
-        self._changed = asyncio.Event()
+        self._advances = Changes()
         self._reloads = 0
         self._states = count(1)
         self._state = _CHANGING
         self._is_behind = False
         self._publish: Callable[[int], None] = lambda _generation: None
+        self.changes = Changes()
+        """Notified when the mirror advances or stops following etcd. A node replaces it with that of its peers."""
         self.loaded = asyncio.Event()
         """Set once the mirror has caught up for the first time since startup, from etcd or from a peer connected to etcd."""
         self.problem: Unavailable | None = None
@@ -234,14 +236,14 @@ class EtcdMirror:
         return 0 if self._is_behind else self._state
 
     async def revision(self) -> int:
-        return self.files.read(ControlReader.revision)
+        return self.files.revision()
 
     async def get(self, key: str) -> Item | None:
         """Read an item from the mirror, or from etcd if the mirror lacks it. Raises `Unavailable` only if etcd is needed."""
         return self.files.get(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        return self.files.read(lambda reader: reader.list(prefix, after=after, limit=limit))
+        return self.files.items(prefix, after, limit)
 
     async def put(
         self,
@@ -269,7 +271,7 @@ class EtcdMirror:
         """Yield the later changes as they reach the mirror. Raises `HistoryForgotten` for a gap, as after a reload."""
         revision, reloads = after_revision, self._reloads
         while True:
-            changed = self._changed  # Taken first, so that a change during the read sets it.
+            changed = self._advances.next  # Taken first, so that a change during the read sets it.
             if reloads != self._reloads or revision > self._reader.revision():
                 raise HistoryForgotten(revision=revision)
             changes = self._reader.changes(prefix, after_revision=revision)
@@ -375,7 +377,7 @@ class EtcdMirror:
         sessions = self.files.sessions()
         own = sessions.get(SESSIONS + self._session, self._applied)
         if sum(revision > own for revision in sessions.values()) > SESSIONS_KEPT // 2:
-            self._session = _new_session()  # Another node may be about to prune the old marker.
+            self._session = new_session()  # Another node may be about to prune the old marker.
         return make_stamp(self._session, sessions, deleted)
 
     async def _await_current(self, key: str) -> None:
@@ -390,7 +392,7 @@ class EtcdMirror:
         try:
             async with asyncio.timeout(CATCH_UP_S):
                 while True:
-                    changed = self._changed
+                    changed = self._advances.next
                     if is_known():
                         return
                     await changed.wait()
@@ -501,7 +503,7 @@ class EtcdMirror:
                     self._link = Link.DIVERGED
                     return False
                 await self._replace(known, found)
-                self._link, self._session = Link.FOLLOWING, _new_session()
+                self._link, self._session = Link.FOLLOWING, new_session()
         except Unavailable as error:
             if self.problem is None:
                 _log.warning("control_store_away", cause=str(error), step=explained(error).message)
@@ -565,6 +567,7 @@ class EtcdMirror:
         """Stop watching etcd. The next connection checks again that etcd has every change that the mirror has."""
         if self.is_following:
             self._link = Link.DETACHED
+            self.changes.notify()
             if self._watching is not None:
                 self._watching.reschedule(0)
 
@@ -592,9 +595,5 @@ class EtcdMirror:
         self._applied = revision
         self._position = self.files.position()
         self._set_state(next(self._states))
-        changed, self._changed = self._changed, asyncio.Event()
-        changed.set()
-
-
-def _new_session() -> str:
-    return os.urandom(8).hex()
+        self._advances.notify()
+        self.changes.notify()

@@ -14,6 +14,7 @@ comparing items, which finds most rollbacks and raises no false alarm.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -37,6 +38,7 @@ __all__ = [
     "find_fork",
     "has_write",
     "make_stamp",
+    "new_session",
     "newest_write",
     "repair_item",
 ]
@@ -139,6 +141,10 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
     if write.key in sessions:
         return sessions[write.key] >= write.revision
     return sum(revision > write.revision for revision in sessions.values()) >= SESSIONS_KEPT
+
+
+def new_session() -> str:
+    return os.urandom(8).hex()
 
 
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:

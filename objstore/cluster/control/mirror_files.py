@@ -12,9 +12,10 @@ from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from time import monotonic
-from typing import TypeVar
+from typing import Final, TypeVar, cast
 
 import apsw
+from msgspec.msgpack import encode
 
 from objstore import timeouts
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
@@ -29,6 +30,9 @@ __all__ = ["MirrorFiles"]
 
 T = TypeVar("T")
 
+_CACHED_MAX: Final = 128
+_CACHED_BYTES_MAX: Final = 4096
+
 
 class MirrorFiles:
     """The caller must not run two of the async methods at the same time."""
@@ -40,6 +44,8 @@ class MirrorFiles:
         self._copies: dict[Path, ControlReplica] = {}
         self._writing_since_s = inf
         self._reads_copy = False
+        self._results: dict[object, object] | None = None
+        """Small results since the last write, which periodic jobs ask for again. None while the file may be changing."""
 
     def close(self) -> None:
         self.reader.close()
@@ -91,7 +97,24 @@ class MirrorFiles:
         return "" if item is None else item.value.decode()
 
     def get(self, key: str) -> Item | None:
-        return self.read(lambda reader: reader.get(key))
+        return self._cached(key, lambda reader: reader.get(key))
+
+    def revision(self) -> int:
+        return self._cached(None, ControlReader.revision)
+
+    def items(self, prefix: str, after: str, limit: int) -> Sequence[Item]:
+        name = prefix, after, limit
+        return self._cached(name, lambda reader: reader.list(prefix, after=after, limit=limit))[:]
+
+    def _cached(self, name: object, query: Callable[[ControlReader], T]) -> T:
+        if (results := self._results) is None:
+            return self.read(query)
+        if name in results:
+            return cast("T", results[name])
+        result = self.read(query)
+        if len(results) < _CACHED_MAX and len(encode((name, result))) <= _CACHED_BYTES_MAX:
+            results[name] = result
+        return result
 
     def sessions(self) -> dict[str, int]:
         return {item.key: item.revision for item in self.reader.list(SESSIONS, after="", limit=0)}
@@ -136,7 +159,7 @@ class MirrorFiles:
     async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
         if self._reads_copy:
             raise DriveUnavailable("the mirror's drive has failed")
-        self._writing_since_s = monotonic()
+        self._writing_since_s, self._results = monotonic(), None
         try:
             await write(self._replica)
         except asyncio.CancelledError:
@@ -144,6 +167,7 @@ class MirrorFiles:
             raise
         finally:
             self._writing_since_s = inf
+        self._results = {}
         self._copy(write)
 
     def _copy(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
@@ -166,6 +190,7 @@ class MirrorFiles:
 
     async def move_to(self, path: Path, fetch: Callable[[], Awaitable[ControlDump]]) -> None:
         """Make `path` the first file. If no file is readable, it gets what `fetch` returns."""
+        self._results = None
         known = await self._readable() or await fetch()
         is_open = path in self._copies
         replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)

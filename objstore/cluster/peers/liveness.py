@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 import structlog
@@ -17,7 +18,7 @@ from objstore.cluster.failure_detector import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import NodeId
-from objstore.tasks import until_tick, wait_for_event
+from objstore.tasks import QUIET_S, Changes, until_tick, wait_for_event
 
 __all__ = ["LivenessMonitor"]
 
@@ -40,22 +41,47 @@ class LivenessMonitor:
         self._wakeup = asyncio.Event()
         self.heartbeats: Counter[str] = Counter()
         """How often each node has responded since this process started."""
+        self.changes = Changes()
+        """Notified when a peer comes or goes, or its connection, its health or the content of its heartbeats changes."""
+        self.drive_digests: dict[NodeId, int] = {}
+        """From the last heartbeat of each node."""
+        self.reported: dict[NodeId, Health] = {}
+        """In a worker: the verdicts of the main process. Each counts until this process hears from that node."""
+        self._resting: set[NodeId] = set()
         self.on_change: Callable[[Transition], None] = lambda _transition: None
         """Called for every change in a peer's health."""
 
     def add(self, node: NodeId) -> None:
-        self._detector.add(node, self._now())
+        if self._detector.health(node) is Health.OUT:
+            self._detector.add(node, self._now())
+            self._wakeup.set()
 
     def remove(self, node: NodeId) -> None:
         self._detector.remove(node)
+        self._resting.discard(node)
+
+    @contextmanager
+    def resting(self, node: NodeId) -> Iterator[None]:
+        """Expect no heartbeats from a node for the length of the block."""
+        self._detector.remove(node)
+        self._resting.add(node)
+        try:
+            yield
+        finally:
+            if node in self._resting:
+                self._resting.remove(node)
+                self.add(node)
 
     def health(self, node: NodeId) -> Health:
-        return self._detector.health(node)
+        own = Health.ALIVE if node in self._resting else self._detector.health(node)
+        return max(own, self.reported.get(node, own))
 
     def record_heartbeat(self, node: NodeId, round_trip_ms: float | None = None) -> None:
         """Record a response from a node as a heartbeat."""
         self.heartbeats[node] += 1
+        self.reported.pop(node, None)
         for transition in self._detector.heartbeat(node, self._now(), round_trip_ms):
+            self._wakeup.set()
             self._report(transition)
 
     def refused(self, node: NodeId) -> None:
@@ -78,7 +104,7 @@ class LivenessMonitor:
     def _pause_s(self) -> float:
         deadline, tick_s = self._detector.next_deadline(), until_tick(_POLL_S)
         if deadline is None:
-            return tick_s
+            return until_tick(QUIET_S)
         return min(max((deadline - self._now()) / 1000, 0.001), tick_s)
 
     def _report(self, transition: Transition) -> None:
@@ -89,6 +115,7 @@ class LivenessMonitor:
             reason=transition.reason.name.lower(),
             silence_ms=transition.silence_ms,
         )
+        self.changes.notify()
         self.on_change(transition)
 
     def _now(self) -> Instant:

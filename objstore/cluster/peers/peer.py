@@ -6,6 +6,7 @@ import asyncio
 import random
 import socket
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -24,7 +25,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import CONTROL_METHODS, Method
-from objstore.tasks import until_tick, wait_for_event
+from objstore.tasks import QUIET_S, until_tick, wait_for_event
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
@@ -45,6 +46,8 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
     clock: Instant
     control_position: tuple[int, ...] = ()
     """How up to date the responding node's local copy of etcd is, as a `mirror_messages.Position`. Older releases omit it."""
+    drives_digest: int = 0
+    """Changes with the node's list of drives, so that peers need not poll that list. Older releases omit it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S, is_control=True)
@@ -85,6 +88,10 @@ class Peer:
         """Whether the peer has reported that the `cluster recover` command declared this node permanently lost."""
         self.control_position: tuple[int, ...] = ()
         """How up to date the peer's local copy of etcd is: the `Position` tuple from its last heartbeat response."""
+        self.may_rest = False
+        """Set in a worker while its main process hears from the peer. An unused connection then needs few heartbeats."""
+        self._is_used = False
+        self._resting: asyncio.Timeout | None = None
         self._local = local
         self._liveness = watch
         self._handshake: Handshake | None = None
@@ -125,6 +132,7 @@ class Peer:
         """Send an RPC request. Raises `Unavailable` immediately if the peer is not connected."""
         if self._connection is None:
             raise Unavailable("not connected; nothing was sent", peer=self.address)
+        self.wake()
         return self._connection.call(method, body, deadline_s=deadline_s)
 
     def send(self, method: str, body: bytes) -> None:
@@ -136,8 +144,15 @@ class Peer:
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> Awaitable[BulkResponse]:
         """Send a request over a bulk connection. Use this instead of `call` if the request or its response is large."""
+        self.wake()
         pool = self._control_bulk if method in CONTROL_METHODS else self._bulk
         return pool.exchange(method, body, payload, deadline_s=deadline_s)
+
+    def wake(self) -> None:
+        """Send the next heartbeat at its usual time, or at once if that has passed."""
+        self._is_used, resting, self._resting = True, self._resting, None
+        if resting is not None and not resting.expired():
+            resting.reschedule(0)
 
     def on_incoming(self) -> None:
         """Record that the peer has connected to this node. The peer is evidently up, so stop waiting to redial it."""
@@ -185,6 +200,7 @@ class Peer:
                 finally:
                     self._connection = None
                     self.tried.set()
+                    self._liveness.changes.notify()
                 await self._pause(_REJECTED_PAUSE_S if self.refusal else pause_s)
                 pause_s = min(max(2 * pause_s, _PAUSE_FIRST_S), _PAUSE_MAX_S)
         finally:
@@ -205,17 +221,32 @@ class Peer:
         self._read_clock(dialed.reading)
         connection = self._connection = dialed.connection
         self.tried.set()
-        clock = self._local.clock
+        clock, digests = self._local.clock, self._liveness.drive_digests
+        self._liveness.changes.notify()
         while not connection.closed.is_set():
+            self._is_used = False
             sent_at, started_s = clock.now(), clock.monotonic_s()
             beat = await BEAT.call(connection, None)
             took_s = clock.monotonic_s() - started_s
             # If the remote node changed its address, the `Peer` for the old address may have removed it from the monitor.
             self._liveness.add(self.node_id)
             self._liveness.record_heartbeat(self.node_id, took_s * 1000)
-            self.control_position = beat.control_position
+            news = beat.control_position, beat.drives_digest
+            if news != (self.control_position, digests.get(self.node_id)):
+                self.control_position, digests[self.node_id] = news
+                self._liveness.changes.notify()
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             await wait_for_event(connection.closed, until_tick(_BEAT_S) if took_s < _BEAT_S else 0)
+            if self.may_rest and not self._is_used:
+                await self._rest(connection)
+
+    async def _rest(self, connection: FramedConnection) -> None:
+        try:
+            with suppress(TimeoutError), self._liveness.resting(self.node_id):
+                async with asyncio.timeout(until_tick(QUIET_S)) as self._resting:
+                    await connection.closed.wait()
+        finally:
+            self._resting = None
 
     def _on_connected(self, handshake: Handshake) -> None:
         if self.node_id != handshake.node_id:

@@ -60,6 +60,7 @@ class Peers:
         self.router.register(VIEWS, self._views)
         self.router.register(DISCOVER, self._report)
         self.watch = LivenessMonitor(local.clock, detector)
+        self.changes = self.watch.changes
         self._others: list[Peer] = []
         self.others: Sequence[Peer] = self._others
         """A `Peer` for each other node. The list changes as nodes join or leave, so copy it before a loop that awaits."""
@@ -69,6 +70,7 @@ class Peers:
         """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result."""
+        self.drives_digest: Callable[[], int] = int
         self.expelled = local.expelled
         """The IDs of the nodes that `cluster recover` declared permanently lost. If one sends a request, it is disconnected."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
@@ -113,6 +115,7 @@ class Peers:
         if addresses == self.addresses:
             return
         self.addresses = addresses
+        self.changes.notify()
         former = {peer.address: peer for peer in self.others}
         self._others[:] = [
             former.pop(address) if address in former else self._add(address)
@@ -168,7 +171,7 @@ class Peers:
                 peer.on_incoming()
 
     def _beat(self, _request: None) -> Beat:
-        return Beat(self.local.clock.now(), self.control_position())
+        return Beat(self.local.clock.now(), self.control_position(), self.drives_digest())
 
     async def _report(self, _request: None) -> DiscoveryReport:
         return self.roster.report(self.addresses)

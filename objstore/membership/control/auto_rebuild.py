@@ -32,7 +32,7 @@ from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.plural import counted
 from objstore.rpc.method import Method
 from objstore.rpc.router import is_unknown_method
-from objstore.tasks import until_tick
+from objstore.tasks import Pacer
 
 __all__ = ["AutoRebuild", "RebuildSetting"]
 
@@ -124,15 +124,17 @@ class AutoRebuild:
 
     async def run(self) -> None:
         """Check until cancelled."""
+        pacer, is_quiet = Pacer(self._control.changes), False
         while True:
-            await asyncio.sleep(until_tick(_CHECK_S))
+            await pacer.pause(_CHECK_S, is_quiet=is_quiet)
             await self._setting.refresh(self._control)
             has_moved = monotonic() < self._node.home.moved_at_s + _ALERT_S
+            is_quiet = self._control.is_following and not has_moved
             try:
-                if has_moved or not self._control.is_following:
-                    await self._check()
-                else:
+                if is_quiet:
                     self._needed = []
+                else:
+                    await self._check()
             except (ObjstoreError, apsw.Error) as error:
                 if self._last_error != str(error):
                     self._last_error = str(error)
@@ -142,8 +144,10 @@ class AutoRebuild:
     async def settle(self) -> None:
         """Prove that the mirror has the last changes of the offline nodes, until cancelled."""
         control, watch = self._control, self._peers.watch
+        pacer = Pacer(control.changes)
         while True:
-            await asyncio.sleep(until_tick(_CHECK_S))
+            is_whole = self._node.has_drive and self._node.home.is_open and not self._offline()
+            await pacer.pause(_CHECK_S, is_quiet=is_whole and not self._settled.voters)
             if not (self._setting.is_on() and control.is_following):
                 continue
             if not (offline := self._offline()) and self._node.has_drive:

@@ -264,6 +264,7 @@ class ControlDirectory:
             _log.warning("etcd_member_moved", old=str(self._member_at), new=str(wanted))
             self._checked.clear()
             self._member_at, self.moved_at_s = wanted, monotonic()
+            self.control.changes.notify()
 
     def _choose(self, member: Member, drives: Sequence[Path]) -> Path | None:
         """Return the directory for the member, and prepare it. Blocks."""

@@ -47,7 +47,7 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.tasks import background, wait_for_event
+from objstore.tasks import background, until_tick, wait_for_event
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
@@ -106,6 +106,7 @@ async def open_cluster_control(
                 path, source, jitter=jitter, on_fatal=on_fatal, is_rebuilt_if_lost=setting.is_on
             )
         )
+        control.changes = peers.changes
         if is_managed:
             control.raise_fence(await asyncio.to_thread(location.fence))
             await setting.refresh(control)
@@ -187,7 +188,7 @@ class ControlHealth:
         """Detect a full etcd before a client does, and notice when it has space again. Runs until cancelled."""
         mirror, waited_s = self._mirror, 0.0
         while True:
-            await asyncio.sleep(_FULL_CHECK_S)
+            await asyncio.sleep(until_tick(_FULL_CHECK_S))
             waited_s += _FULL_CHECK_S
             is_up = mirror.problem is None
             self._outage_s = 0.0 if is_up else self._outage_s + _FULL_CHECK_S

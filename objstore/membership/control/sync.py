@@ -29,7 +29,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
-from objstore.tasks import TaskScope, gather, until_tick
+from objstore.tasks import Pacer, TaskScope, gather
 
 __all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync"]
 
@@ -102,9 +102,12 @@ class PeerSync:
             async with loops, asyncio.TaskGroup() as self._group:
                 if self._load_at_s is None:
                     await self._compare_first()
+                pacer = Pacer(self._mirror.changes)
                 while True:
                     self._tick()
-                    await asyncio.sleep(until_tick(_TICK_S))
+                    await pacer.pause(
+                        _TICK_S, is_quiet=self._mirror.is_following and not self._lags
+                    )
         except Exception:
             self._mirror.is_behind = True  # No revocation would arrive any more.
             raise
@@ -136,6 +139,7 @@ class PeerSync:
                 async with asyncio.timeout(_TICK_S):
                     while Position.of(peer.control_position).order < wanted.order:
                         peer.control_position = (await BEAT.call(peer, None)).control_position
+                        self._mirror.changes.notify()
                         await asyncio.sleep(_POLL_S)
 
         while await changed.wait():
@@ -238,8 +242,9 @@ class PeerSync:
         return True
 
     async def _repair_own(self) -> None:
+        pacer = Pacer(self._mirror.changes)
         while True:
-            await asyncio.sleep(until_tick(_TICK_S))
+            await pacer.pause(_TICK_S, is_quiet=self._mirror.is_following)
             if self._mirror.position.link != Link.DIVERGED:
                 continue
             with suppress(Unavailable):  # The repairer has logged it.

@@ -22,6 +22,7 @@ from objstore.cluster.peers.roster import DiscoveryReport, DiscoveryRound
 from objstore.config.addresses import Address, parse_address
 from objstore.membership.joining.bootstrap import KNOWN
 from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.tasks import until_tick
 
 __all__ = ["Seeds"]
 
@@ -51,7 +52,7 @@ class Seeds:
         """Survey whenever the cluster is unknown or a member is unreachable. Runs until cancelled."""
         peers = self._peers
         while True:
-            await asyncio.sleep(_INTERVAL_S)
+            await asyncio.sleep(until_tick(_INTERVAL_S))
             if peers.roster.records and all(peer.is_connected for peer in peers.others):
                 peers.surveyed = {}
             else:

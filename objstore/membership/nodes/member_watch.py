@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from random import Random
 from typing import Final
 
@@ -12,7 +13,7 @@ from objstore.cluster.nodes import NODES, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.model.errors import Unavailable
-from objstore.tasks import background, until_tick, wait_for_event
+from objstore.tasks import Pacer, background
 
 __all__ = ["MemberWatch"]
 
@@ -30,6 +31,7 @@ class MemberWatch:
     async def load(self) -> None:
         """Apply the current records. Raises `Unavailable`."""
         self._peers.roster.records = tuple((await list_nodes(self._control)).values())
+        self._peers.changes.notify()
         await self._refresh()
 
     async def follow(self) -> None:
@@ -37,16 +39,23 @@ class MemberWatch:
         changed = asyncio.Event()
         jitter = Random()  # noqa: S311 - spreads retries
         view = ControlView(self._control, NODES, jitter=jitter, on_change=lambda _: changed.set())
-        async with background(view.follow):
-            while True:
-                await wait_for_event(changed, until_tick(_REFRESH_S))
-                is_changed = changed.is_set()
+        async with background(view.follow, self._follow_peers):
+            while await changed.wait():
                 changed.clear()
                 try:
-                    await (self.load() if is_changed else self._refresh())
+                    await self.load()
                 except Unavailable:
                     changed.set()
                     await asyncio.sleep(_REFRESH_S)
+
+    async def _follow_peers(self) -> None:
+        peers, pacer = self._peers, Pacer(self._peers.changes)
+        while True:
+            is_settled = bool(peers.local.about.cluster) and not peers.roster.provisional
+            is_quiet = is_settled and all(peer.is_connected for peer in peers.others)
+            await pacer.pause(_REFRESH_S, is_quiet=is_quiet)
+            with suppress(Unavailable):
+                await self._refresh()
 
     async def _refresh(self) -> None:
         peers, roster = self._peers, self._peers.roster

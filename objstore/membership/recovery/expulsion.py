@@ -22,7 +22,7 @@ from objstore.drives.labels import read_labels
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
-from objstore.tasks import supervised, until_tick
+from objstore.tasks import Pacer, supervised
 
 __all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
 
@@ -63,10 +63,11 @@ class Expulsion:
         )
 
     async def watch(self) -> None:
-        """Repeat `check` until cancelled."""
+        """Repeat `check` after each change of the peers or the mirror, until cancelled."""
+        pacer = Pacer(self._peers.changes)
         while True:
-            await asyncio.sleep(until_tick(_POLL_S))
             await self.check()
+            await pacer.pause(_POLL_S, is_quiet=True)
 
     def _markers(self) -> list[Path]:
         """Return the marker's path on each drive of this node, which excludes bare mount points and other nodes' disks."""

@@ -31,12 +31,14 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.tasks import supervise, until_tick, wait_for_event
+from objstore.tasks import QUIET_S, supervise, until_tick, wait_for_event
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 PROBE_S: Final = 1.5
+CALM_PROBE_S: Final = 2.0
+"""The interval between the coordinator's checks of etcd while no node is down. Any reason to assign leaders starts one at once."""
 _TIMEOUT_TICK_S: Final = 0.1
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
@@ -74,8 +76,14 @@ class CoordinatorDriver:
         """The status reports that arrived before this node was ready to act as coordinator, each with its arrival time."""
         self._wake_step = asyncio.Event()
         self._wake_jobs = asyncio.Event()
-        self.wake = self._wake_step.set
-        """Call this to run the coordinator election and leader assignment now, instead of at the next periodic run."""
+        self._wake_probe = asyncio.Event()
+        self.is_calm: Callable[[], bool] = bool
+        """Returns whether all nodes respond and the coordinator accepts reports. Call `wake` when that may have ended."""
+
+    def wake(self) -> None:
+        """Run the coordinator election and leader assignment now, instead of at the next periodic run."""
+        self._wake_step.set()
+        self._wake_probe.set()
 
     @property
     def is_coordinator(self) -> bool:
@@ -111,7 +119,7 @@ class CoordinatorDriver:
         """
         await supervise(
             partial(self._repeat, "step", self.step, timeouts.current.election_s, self._wake_step),
-            partial(self._repeat, "probe", self.probe, PROBE_S, asyncio.Event()),
+            partial(self._repeat, "probe", self.probe, PROBE_S, self._wake_probe),
             partial(self._repeat, "duties", partial(self.run_jobs, jobs), None, self._wake_jobs),
         )
 
@@ -136,6 +144,7 @@ class CoordinatorDriver:
             if term is not None:
                 _log.info("steward_begins", node=self._node)
                 self._wake_jobs.set()
+                self._wake_probe.set()
         if term is not None:
             await self._assign_leaders(term)
 
@@ -164,7 +173,11 @@ class CoordinatorDriver:
             wake.clear()
             await self.attempt(activity, _within(timeout_s, work))
             failures = failures + 1 if activity in self._problems else 0
-            pause_s = RETRY_S if 0 < failures <= QUICK_RETRIES else until_tick(TICK_S)
+            calm_s = CALM_PROBE_S if activity == "probe" else TICK_S
+            if failures or not self.is_calm():
+                pause_s = RETRY_S if 0 < failures <= QUICK_RETRIES else until_tick(TICK_S)
+            else:
+                pause_s = until_tick(calm_s if self.is_coordinator else QUIET_S)
             await wait_for_event(wake, pause_s)
 
     def _current_core(self) -> Coordinator | None:

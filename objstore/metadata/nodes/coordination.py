@@ -73,7 +73,8 @@ class Coordination:
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
         """For each connected peer, the list of online local replicas that it last received. A disconnect clears the entry."""
         self._report_now = asyncio.Event()
-        host.on_change_to_report = partitions.on_coordinator = self._report_now.set
+        host.on_change_to_report = self._report_now.set
+        partitions.on_coordinator = self.wake
         self.driver = CoordinatorDriver(
             control,
             self._node_id,
@@ -81,6 +82,7 @@ class Coordination:
             has_failed=self._has_failed,
             clock=clock,
         )
+        self.driver.is_calm = self._is_calm
 
     def register(self, router: Router) -> None:
         router.register_immediate(REPORT, self._receive_report)
@@ -107,6 +109,11 @@ class Coordination:
             self._is_bootstrapped = await complete_bootstrap(store, self._map.ring)
 
     # --- the election
+
+    def _is_calm(self) -> bool:
+        coordinator = self._map.coordinator
+        is_up = self.driver.is_coordinator or not self._is_down(coordinator)
+        return is_up and self._rejected is None and not self._host.down
 
     async def _has_failed(self, coordinator: NodeId) -> bool:
         """Return whether the coordinator is down according to both this node and a majority of the electing nodes."""
@@ -142,6 +149,7 @@ class Coordination:
         except ObjstoreError:
             if self._rejected is None or self._rejected[0] != coordinator:
                 self._rejected = coordinator, sent_at
+                self.driver.wake()
         else:
             self._rejected = None
 

@@ -33,6 +33,7 @@ from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.inventory import DriveInventory
 from objstore.drives.mark_out import DriveMarkOutJob
 from objstore.drives.monitor import DriveMonitor
+from objstore.drives.published import digest_of, published_directories
 from objstore.drives.space_meter import PHYSICAL, SPACE, Space
 from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.control.directory import MIRROR_COPIES
@@ -76,6 +77,7 @@ from objstore.server.request_path import Process, RequestPath
 from objstore.server.workers.denials import gather_from_nodes
 from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
+from objstore.server.workers.peer_health import register_peer_health
 from objstore.service.policy_warnings import register_policy_warnings
 from objstore.service.quota_writes import cluster_writes
 from objstore.storage.timed_system import TimedSystem
@@ -136,6 +138,7 @@ class ClusterBackend(Backend):
         if isinstance(self.clock, CorrectedClock):
             self.clock.publish_to(partial(page.__setitem__, CLOCK_WORD))
         register_drive_failures(router, self.directories)
+        register_peer_health(router, self.peers)
         self.node.register(router)
         self.node.host.board.share(router, page)
 
@@ -263,6 +266,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     )
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
+    peers.drives_digest = lambda: digest_of(published_directories(directories))
     await drives.poll()
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))

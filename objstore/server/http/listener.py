@@ -26,6 +26,7 @@ from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
 from objstore.server.process.allocator import return_freed_memory
+from objstore.tasks import until_tick
 
 __all__ = ["AsgiApp", "Listener"]
 
@@ -256,7 +257,7 @@ class Listener:
         """Enforce the time limits of all connections until cancelled."""
         budget, was_loaded = self._limits.budget, False
         while True:
-            await asyncio.sleep(_SWEEP_S)
+            await asyncio.sleep(until_tick(_SWEEP_S))
             now_s = self._limits.tick()
             for connection in self._connections():
                 connection.expire(now_s)

@@ -6,6 +6,7 @@ It reaches the control store and the local partitions through its main process, 
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from objstore.clock import boot_time_s
@@ -22,6 +23,7 @@ from objstore.replication.data_rings import read_rings
 from objstore.server.request_path import Process
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.messages import Assignment, NodePlace
+from objstore.server.workers.peer_health import follow_peer_health
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
 
 __all__ = ["open_cluster_stores"]
@@ -51,7 +53,7 @@ async def open_cluster_stores(
     directories.judge.cluster = drives
     await peers.first_contact(_FIRST_CONTACT_S)
     await drives.poll()
-    await process.start(drives.follow)
+    await process.start(drives.follow, partial(follow_peer_health, context.main, peers))
     await catalog.map.loaded()
     return WorkerStores(
         settings=assignment.settings,

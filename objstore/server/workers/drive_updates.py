@@ -30,7 +30,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
 from objstore.storage.verdict import DriveReport
-from objstore.tasks import supervise, until_tick
+from objstore.tasks import Changes, Pacer, supervise
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 
@@ -75,6 +75,7 @@ class FollowedDirectories:
         )
         self._known: dict[DriveId, PublishedDirectory] = {}
         self._taking = asyncio.Lock()
+        self._failures = Changes()
 
     async def take(self, sites: Sequence[PublishedDirectory]) -> bool:
         """Take news; tell whether every drive that is in service could be opened, which may be tried again."""
@@ -100,13 +101,13 @@ class FollowedDirectories:
         await supervise(self.judge.run, partial(self._report_failures, main))
 
     async def _report_failures(self, main: Client) -> None:
+        pacer = Pacer(self._failures)
         while True:
-            for drive in self.in_service():
-                if drive.failure:
-                    report = FailedDrive(drive.drive_id, drive.failure)
-                    with suppress(ObjstoreError):
-                        await DRIVE_FAILED.call(main, report)
-            await asyncio.sleep(until_tick(REPORT_EVERY_S))
+            failed = [drive for drive in self.in_service() if drive.failure]
+            for drive in failed:
+                with suppress(ObjstoreError):
+                    await DRIVE_FAILED.call(main, FailedDrive(drive.drive_id, drive.failure))
+            await pacer.pause(REPORT_EVERY_S, is_quiet=not failed)
 
     def close(self) -> None:
         for drive in self.in_service():
@@ -120,6 +121,7 @@ class FollowedDirectories:
             del self._known[site.slot]
             return
         if drive.drive_id == site.drive_id:
+            drive.on_failure = self._failures.notify
             self._put(site, drive)
         else:
             drive.close()

@@ -22,12 +22,14 @@ from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.messages import COUNTS, DRAIN, RELOAD
 from objstore.server.workers.supervisor import START_S, WorkerSetup, WorkerSupervisor
-from objstore.tasks import TaskScope, until_tick
+from objstore.tasks import TaskScope, until_tick, wait_for_event
 
 __all__ = ["WorkerGroup"]
 
 UPDATE_EVERY_S: Final = 0.1
-"""The interval at which drive changes and certificate reloads are sent to the workers."""
+"""The interval of updates while a drive is offline, or a worker has not applied the last one."""
+_VERDICTS_EVERY_S: Final = 1.0
+"""Verdicts on the speed of drives have no notification."""
 EXIT_S: Final = 5.0
 """How long a worker may take to exit before it is killed."""
 
@@ -120,6 +122,7 @@ class WorkerGroup:
     def reload_certificates(self) -> None:
         """Make every worker reload. One that is starting may have read the old files, and reloads once it serves."""
         self._stale_certificates.update(self._workers)
+        self._setup.changes.notify()
 
     async def drain(self, deadline_s: float) -> int:
         """Let all workers finish their requests and exit. Return how many requests were cut."""
@@ -135,6 +138,7 @@ class WorkerGroup:
         """Send reloads and drive changes to the workers. Kill a worker that does not apply a drive change."""
         applied: dict[FramedConnection, list[PublishedDirectory]] = {}
         while not self._is_stopping:
+            changed = self._setup.changes.next
             current, workers = self._setup.directories(), self.serving()
             if stale := [one for one in workers if workers[one] in self._stale_certificates]:
                 self._stale_certificates.difference_update(workers.values())
@@ -144,7 +148,10 @@ class WorkerGroup:
                 responses, errors = await SET_DIRECTORIES.broadcast(behind, current)
                 applied |= {one: current for one, is_complete in responses.items() if is_complete}
                 self.kill_outdated(errors)
-            await asyncio.sleep(until_tick(UPDATE_EVERY_S))
+            is_open = behind or any(one.cause for one in current)
+            await wait_for_event(
+                changed, until_tick(UPDATE_EVERY_S if is_open else _VERDICTS_EVERY_S)
+            )
 
     def _stop_starting(self) -> None:
         """Pass on no more connections, and start no more workers."""

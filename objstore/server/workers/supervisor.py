@@ -33,7 +33,7 @@ from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
 from objstore.server.workers.program import replacement
-from objstore.tasks import wait_for_event
+from objstore.tasks import Changes, wait_for_event
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 
@@ -66,6 +66,8 @@ class WorkerSetup:
     """Called with the name of each worker process that has exited."""
     starts: Iterator[int] = field(default_factory=lambda: count(1))
     """Numbers the processes."""
+    changes: Changes = field(default_factory=Changes)
+    """Notified when a worker may need an update."""
 
 
 class WorkerSupervisor:
@@ -192,6 +194,7 @@ class WorkerSupervisor:
                 raise Unavailable("the server is shutting down")
             self._connection = connection
             on_serving()
+            self._setup.changes.notify()
             _log.info("worker_serves", worker=self.number, pid=pid)
             self.first_start.set()
 

@@ -26,7 +26,7 @@ from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
 from objstore.rpc.client import Buffer
 from objstore.rpc.router import Router
-from objstore.tasks import background, gather
+from objstore.tasks import Changes, background, gather
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient
 
@@ -154,7 +154,9 @@ class MirrorNode:
         health.report_to(self.readiness)
         self.readiness.become_ready()
         await life.enter_async_context(
-            background(sync.run, health.watch_space, partial(_send_heartbeats, links))
+            background(
+                sync.run, health.watch_space, partial(_send_heartbeats, links, self.mirror.changes)
+            )
         )
         if self._cluster.members:
             renew = partial(self.leases.renew, _apply_nothing, lambda _end_s: None)
@@ -202,11 +204,14 @@ async def mirror_cluster(
         yield cluster
 
 
-async def _send_heartbeats(links: Sequence[_Link]) -> None:
+async def _send_heartbeats(links: Sequence[_Link], changes: Changes) -> None:
     async def send(link: _Link) -> None:
+        last = None
         while True:
             with suppress(Unavailable):
                 link.control_position = (await BEAT.call(link, None)).control_position
+            if last != (last := (link.control_position, link.is_connected)):
+                changes.notify()
             await asyncio.sleep(0.5)
 
     await gather(map(send, links))

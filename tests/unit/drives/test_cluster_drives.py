@@ -15,7 +15,7 @@ from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.storage.offline_drive import OfflineDrive
-from objstore.tasks import background
+from objstore.tasks import Changes, background
 
 STORE = "s"
 
@@ -46,6 +46,7 @@ class Verdicts:
     def __init__(self, *peers):
         self.others = peers
         self.watch = self
+        self.changes, self.drive_digests = Changes(), {}
 
     def views(self):
         return []
@@ -156,11 +157,12 @@ def test_drive_mapping_follows_joining_and_leaving_nodes() -> None:
         leaving.has("old", "one")
         joining.has("new", "two")
         peers = [leaving]
-        drives = ClusterDrives(STORE, peers, Verdicts(leaving, joining), {})
+        drives = ClusterDrives(STORE, peers, verdicts := Verdicts(leaving, joining), {})
         await drives.poll()
         assert list(drives) == ["old"]
         async with background(drives.follow):
             peers[:] = [joining]
+            verdicts.changes.notify()
             while list(drives) != ["new"]:  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0.01)
 

@@ -12,10 +12,13 @@ from objstore.membership.recovery.expulsion import EXPELLED, enforce_expulsion
 from objstore.model.startup import StartupError
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.node_mark import write_node
+from objstore.tasks import Changes
 
 
 def peers():
-    return SimpleNamespace(expelled=set(), others=[SimpleNamespace(expels=False)])
+    return SimpleNamespace(
+        expelled=set(), others=[SimpleNamespace(expels=False)], changes=Changes()
+    )
 
 
 def test_only_the_listed_nodes_are_expelled():
@@ -39,7 +42,9 @@ def test_a_running_node_stops_when_a_peer_expels_it_and_remembers_that(tmp_path)
 
     async def run(*, is_told):
         async with enforce_expulsion(known := peers(), "lost", [bare, drive]):
+            await asyncio.sleep(0)
             known.others[0].expels = is_told
+            known.changes.notify()
             await asyncio.sleep(60)
 
     for is_told in (True, False):
