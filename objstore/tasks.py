@@ -72,11 +72,18 @@ def until_tick(period_s: float) -> float:
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
     """Wait until `event` is set, for at most `timeout_s` unless that is None. Return False after a timeout."""
+    if timeout_s is None or event.is_set():
+        return await event.wait()
+    # `asyncio.timeout` would cancel the task and raise two exceptions, which costs more than most rounds of a loop.
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[bool] = loop.create_future()
+    timer = loop.call_later(timeout_s, lambda: None if woken.done() else woken.set_result(False))
+    (waiters := event._waiters).append(woken)  # noqa: SLF001 - as in `Event.wait`
     try:
-        async with asyncio.timeout(timeout_s):
-            return await event.wait()
-    except TimeoutError:
-        return False
+        return await woken
+    finally:
+        timer.cancel()
+        waiters.remove(woken)
 
 
 class Changes:
@@ -97,7 +104,7 @@ class Pacer:
         self._changes, self._changed = changes, changes.next
 
     async def pause(self, period_s: float, *, is_quiet: bool) -> None:
-        """Wait for the next tick. If only a change can give the loop work (`is_quiet`), also wait for one since the last pause."""
+        """Wait for the next tick. With `is_quiet`, also wait for a change, unless there was one since the last pause."""
         now_s = asyncio.get_running_loop().time
         tick_s = now_s() + until_tick(period_s)
         if is_quiet:

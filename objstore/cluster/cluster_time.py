@@ -146,10 +146,7 @@ class ClusterTime:
         self._logged_error = False
 
     def register(self, router: Router) -> None:
-        async def read(_request: None) -> _Reading:
-            return self._own()
-
-        router.register(_READ, read)
+        router.register_immediate(_READ, lambda _: self._own())
 
     def notice(self) -> str:
         """Return a warning for the operator if the system clock is wrong, or else an empty string."""

@@ -228,8 +228,9 @@ class FailureDetector:
         """Move each peer whose timeout has expired along ALIVE, SUSPECT, DOWN, OUT. Return one transition for each step taken."""
         self._advance(now)
         planned = self.next_deadline()
-        if planned is not None:
-            self.loop_lag(self._now, self._now - planned)
+        if planned is None or planned > self._now:
+            return []
+        self.loop_lag(self._now, self._now - planned)
         found: list[Transition] = []
         for name, peer in self._peers.items():
             while (when := self._due(peer)) is not None and when <= self._now:

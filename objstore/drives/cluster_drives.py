@@ -232,7 +232,7 @@ class _Node:
     async def poll(self) -> bool:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive's new ID counts as a change."""
         published = await DIRECTORIES.call(self.peer, self._store)
-        self.is_polled, self._digest = True, digest_of(published)
+        self.is_polled, self._digest = True, digest_of(*published)
         known = {entry.slot: entry.without_latency() for entry in self.published}
         before, self.published = self._drives, published
         self._drives = {

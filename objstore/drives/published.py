@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -39,7 +39,8 @@ def published_directories(directories: DataDirectories) -> list[PublishedDirecto
     return [_shared(directories.drives[data_dir.slot], data_dir) for data_dir in directories.listed]
 
 
-def digest_of(listed: Sequence[PublishedDirectory]) -> int:
+@lru_cache(maxsize=8)
+def digest_of(*listed: PublishedDirectory) -> int:
     """Return a hash of a list. Its durations are rounded to 0.1 s, because they keep changing on an idle drive."""
     rounded = [
         (

@@ -100,9 +100,12 @@ class Job(ABC):
         """Do one unit of work. It can be cancelled at any point. If it raises, the runner retries with backoff."""
 
     async def wait_for_work(self) -> None:
-        """End the interval on a tick, on which the process wakes anyway."""
-        is_exact = self._pause is not None or self.interval_s < 2 * _TICK_S
-        await self.pause(self.interval_s + (0 if is_exact else until_tick(_TICK_S) - _TICK_S))
+        await self.rest(self.interval_s)
+
+    async def rest(self, seconds: float) -> None:
+        """Like `pause`, but end on a tick, on which the process wakes anyway."""
+        is_exact = self._pause is not None or seconds < 2 * _TICK_S
+        await self.pause(seconds + (0 if is_exact else until_tick(_TICK_S) - _TICK_S))
 
     async def status(self) -> JobStatus | None:
         """Return what this node knows about the job's progress. Every node is asked, whatever the scope.

@@ -154,7 +154,7 @@ class EtcdMirror:
 
     @property
     def position(self) -> Position:
-        return self._position._replace(link=int(self._link))
+        return Position(*self._position.order, int(self._link))
 
     @property
     def newest(self) -> Position:

@@ -27,7 +27,7 @@ _MISSING: Final = "etcd is not installed: install it (apt install etcd-server on
 _LAUNCHER: Final = (
     "import ctypes, os, sys\n"
     f"ctypes.CDLL(None).prctl(1, {int(signal.SIGTERM)})\n"
-    "ctypes.CDLL(None).prctl(29, 10_000_000)\n"
+    "ctypes.CDLL(None).prctl(29, 20_000_000)\n"
     "os.environ.setdefault('GOMAXPROCS', '1')\n"
     "os.getppid() == int(sys.argv[1]) or sys.exit('the parent process has exited')\n"
     "os.execv(sys.argv[2], sys.argv[2:])\n"
@@ -35,7 +35,7 @@ _LAUNCHER: Final = (
 """A launcher that sets `PR_SET_PDEATHSIG` and executes etcd, so that the kernel stops etcd if the node is killed.
 
 An idle etcd spends its CPU time in the Go scheduler, which wakes several threads for each timer. One running thread and a
-`PR_SET_TIMERSLACK` of 10 ms halve that time.
+`PR_SET_TIMERSLACK` of 20 ms save 60% of that time.
 """
 
 

@@ -26,7 +26,7 @@ from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge
 from objstore.rpc.router import Router
 from objstore.service.lost_data import LISTED, NEW
-from objstore.tasks import wait_for_event
+from objstore.tasks import until_tick, wait_for_event
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
@@ -197,7 +197,7 @@ class _Scrubber(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        await wait_for_event(self._scrub.wake, self.interval_s)
+        await wait_for_event(self._scrub.wake, until_tick(self.interval_s))
 
     async def status(self) -> JobStatus | None:
         # A rebuild that has just ended may have added to the list.
@@ -252,7 +252,7 @@ class _DamageSearch(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        await wait_for_event(self.wake, self.interval_s)
+        await wait_for_event(self.wake, until_tick(self.interval_s))
 
 
 class _ScrubStatus(Job):

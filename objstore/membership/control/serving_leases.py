@@ -298,14 +298,16 @@ class ServingLeases:
                 await self._extend(asked_s)
                 return
             node = source.node_id
-            async with asyncio.timeout(WAIT_S):
-                await self._catch_up(await self._position_at(source))
+            await self._catch_up(await self._position_at(source), asked_s)
             await self._count_grant(node, asked_s)
 
-    async def _catch_up(self, position: Position) -> None:
+    async def _catch_up(self, position: Position, asked_s: float) -> None:
+        if self._mirror.position.order >= position.order:
+            return
         self._catching_up_count += 1
         try:
-            await self._mirror.reach(position)
+            async with asyncio.timeout(asked_s + WAIT_S - self._now_s()):
+                await self._mirror.reach(position)
         finally:
             self._catching_up_count -= 1
 

@@ -38,7 +38,7 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 TICK_S: Final = 0.5
 PROBE_S: Final = 1.5
 CALM_PROBE_S: Final = 2.0
-"""The interval between the coordinator's checks of etcd while no node is down. Any reason to assign leaders starts one at once."""
+"""The interval between the coordinator's checks of etcd while no node is down. `wake` starts one at once."""
 _TIMEOUT_TICK_S: Final = 0.1
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5

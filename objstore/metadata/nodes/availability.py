@@ -79,7 +79,7 @@ class AvailabilityMonitor:
         self._is_better_elsewhere = False
 
     def register(self, router: Router) -> None:
-        router.register(AVAILABILITY, self._local)
+        router.register_immediate(AVAILABILITY, self._local)
 
     async def run(self) -> None:
         while True:
@@ -147,5 +147,5 @@ class AvailabilityMonitor:
     def _partitions(self) -> Collection[PartitionId]:
         return () if self._map.layout is None else self._map.layout.wanted
 
-    async def _local(self, _request: None) -> Availability:
+    def _local(self, _request: None) -> Availability:
         return Availability(self._host.served_with_quorum(), len(self._unavailable_since))

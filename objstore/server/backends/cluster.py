@@ -266,7 +266,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     )
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
-    peers.drives_digest = lambda: digest_of(published_directories(directories))
+    peers.drives_digest = lambda: digest_of(*published_directories(directories))
     await drives.poll()
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))

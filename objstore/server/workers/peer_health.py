@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.peers.peers import Peers
+from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
@@ -14,9 +16,10 @@ from objstore.tasks import QUIET_S, until_tick, wait_for_event
 
 __all__ = ["follow_peer_health", "register_peer_health"]
 
+_RETRY_S: Final = 0.5
 _States = dict[NodeId, tuple[Health, int]]
 """The health of each peer, and the digest of its drives."""
-_STATES: Final = Method[_States, _States]("worker.peer-health", 24 * 3_600.0)
+_STATES: Final = Method[_States, _States]("worker.peer-health", 24 * 3_600.0, is_control=True)
 """Takes the states that the worker knows. If they are current, the response waits for a change."""
 
 
@@ -43,7 +46,11 @@ async def follow_peer_health(main: Client, peers: Peers) -> None:
     peers.watch.on_change = wake_all
     known: _States = {}
     while True:
-        before, known = known, await _STATES.call(main, known)
+        try:
+            before, known = known, await _STATES.call(main, known)
+        except ObjstoreError:
+            await asyncio.sleep(_RETRY_S)
+            continue
         for peer in peers.others:
             state = known.get(peer.node_id)
             peer.may_rest = state is not None and state[0] is Health.ALIVE

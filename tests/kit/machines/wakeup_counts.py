@@ -1,0 +1,58 @@
+"""Counts of the wakeups and messages of a server process, which calls `install` from its `sitecustomize.py`."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from threading import Thread
+from typing import Any
+
+import uvloop
+
+from objstore.cluster.etcd.client import EtcdClient
+from objstore.rpc.frame_stream import FrameStream
+from objstore.rpc.frames import Request
+
+__all__ = ["install"]
+
+_counts: Counter[str] = Counter()
+
+
+def install(folder: Path) -> None:
+    """Keep the counts of this process, and its clock as `seconds`, in the file `PID.counts`."""
+
+    class Loop(uvloop.Loop):
+        def __init__(self) -> None:
+            super().__init__()
+            Thread(target=_publish, args=(folder / str(os.getpid()),), daemon=True).start()
+
+        def call_later(self, delay: Any, callback: Any, *args: Any, **options: Any) -> Any:
+            counted = _counted(callback, lambda *_: ["timers"])
+            return super().call_later(delay, counted, *args, **options)
+
+    uvloop.new_event_loop = Loop
+    for owner, method, names in (
+        (Loop, "call_soon_threadsafe", lambda *_: ["handoffs"]),
+        (EtcdClient, "_exchange", lambda *_: ["etcd"]),
+        (FrameStream, "send", lambda _, f: ["calls", f.method] if isinstance(f, Request) else []),
+    ):
+        setattr(owner, method, _counted(getattr(owner, method), names))
+
+
+def _counted(function: Callable[..., Any], names: Callable[..., list[str]]) -> Callable[..., Any]:
+    def call(*args: Any, **options: Any) -> Any:
+        _counts.update(names(*args))
+        return function(*args, **options)
+
+    return call
+
+
+def _publish(path: Path) -> None:
+    while True:
+        path.with_suffix(".new").write_text(json.dumps({**_counts, "seconds": time.monotonic()}))
+        path.with_suffix(".new").rename(path.with_suffix(".counts"))
+        time.sleep(0.5)
