@@ -9,12 +9,21 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Final, NamedTuple
 
-__all__ = ["EXHAUSTED", "NO_ROOM", "UNKNOWN_BYTES", "Space", "note_exhausted", "space_of"]
+__all__ = [
+    "EXHAUSTED",
+    "NO_ROOM",
+    "ON_EXHAUSTED",
+    "UNKNOWN_BYTES",
+    "Space",
+    "note_exhausted",
+    "space_of",
+]
 
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 UNKNOWN_BYTES: Final = 1 << 50
@@ -22,6 +31,8 @@ UNKNOWN_BYTES: Final = 1 << 50
 _CREDIBLE_MAX: Final = 1 << 55
 EXHAUSTED: Final[dict[Path, float]] = {}
 """The real paths of the exhausted directories that this process knows, each with the monotonic time of its next test write."""
+ON_EXHAUSTED: Final[set[Callable[[], object]]] = set()
+"""What `note_exhausted` calls, on any thread."""
 _UNCOUNTED: Final[set[Path]] = set()
 """The directories in which a file could be created although no inodes were reported as free."""
 
@@ -63,6 +74,8 @@ def space_of(place: Path | int) -> Space:
 def note_exhausted(directory: Path) -> None:
     """Record that a write ran out of space in a directory."""
     EXHAUSTED.setdefault(directory.resolve(), 0.0)
+    for notify in tuple(ON_EXHAUSTED):
+        notify()
 
 
 def _is_uncounted(place: Path | int) -> bool:

@@ -103,7 +103,7 @@ class DataDirectory(Struct):
     """The retry policy for this directory while it is offline after a filesystem error; None otherwise."""
     failures: int = 0
     probe_at: float = 0.0
-    """The monotonic time at which the drive monitor next writes a test file to this directory."""
+    """The monotonic time at which the drive monitor next tests that this directory can be written."""
     is_damaged: bool = False
     """Whether the catalog file on this drive is corrupt."""
     is_suspect: bool = False

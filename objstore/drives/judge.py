@@ -6,7 +6,7 @@ verdict with the list of drives.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from math import inf
 from time import monotonic
@@ -28,12 +28,16 @@ from objstore.tasks import until_tick
 
 if TYPE_CHECKING:
     from objstore.drives.cluster_drives import ClusterDrives
+    from objstore.drives.sleep import DriveSleep
     from objstore.metadata.replicas.host import ReplicaHost
 
 __all__ = ["DriveJudge"]
 
 _BUSY_TICK_S: Final = 0.2
-_IDLE_TICK_S: Final = 0.5
+_IDLE_TICK_S: Final = 1.0
+"""No longer than `stall_s`, so that a call is seen before it can count as stalled."""
+_SLOW_CHECK_S: Final = 0.5
+"""A health check that takes this long makes the next probes write, although the store is idle."""
 _PROBE_ROUNDS: Final = 15
 """The rounds between two probes. While any verdict in the store is about to change, every round has one."""
 _OPEN_ROUNDS_MAX: Final = 150
@@ -50,18 +54,17 @@ class DriveJudge:
         local: Mapping[DriveId, Drive],
         cluster: ClusterDrives | None = None,
         host: ReplicaHost | None = None,
-        may_probe: Callable[[], bool] | None = None,
+        sleep: DriveSleep | None = None,
     ) -> None:
-        """A worker passes no `may_probe`."""
+        """A worker passes no `sleep`."""
         self.cluster = cluster
         self._local = local
         self._host = host
-        self._may_probe = may_probe
+        self._sleep = sleep
         self._lag = SchedulingLag()
         self._probes: dict[PosixDrive | None, Pending[float]] = {}
         """The unfinished probes. None stands for the node's link."""
-        self._unprobed_rounds = self._open_rounds = 0
-        self._was_used = False
+        self._unprobed_rounds = self._open_rounds = self._probed_work = 0
 
     async def run(self) -> None:
         round_at_s, self._probes = -inf, {}
@@ -71,12 +74,13 @@ class DriveJudge:
                 remote = {} if self.cluster is None else self.cluster.reports()
                 self._judge_stalls(drives, [*remote.values()])
                 if monotonic() >= round_at_s:
-                    round_at_s = monotonic() + timeouts.current.latency_round_s
+                    round_at_s = monotonic() + timeouts.current.latency_round_s - _BUSY_TICK_S / 2
                     self._judge_speed(drives, [*remote.values()])
                     self._start_probes(drives, [*remote.values()], background)
                 self._tell_catalog(drives, remote)
                 is_busy = any(drive.report.stalled_s for drive in drives)
-                await self._lag.sleep(until_tick(_BUSY_TICK_S if is_busy else _IDLE_TICK_S))
+                tick_s = _BUSY_TICK_S if is_busy else _IDLE_TICK_S
+                await self._lag.sleep(until_tick(min(tick_s, timeouts.current.latency_round_s)))
 
     def _judge_stalls(self, drives: Sequence[PosixDrive], remote: Sequence[DriveReport]) -> None:
         usual = timeouts.current
@@ -105,9 +109,8 @@ class DriveJudge:
             )
             costs = new._replace(probe=probe or old.probe, link=link or old.link)
             drive.report = replace(drive.report, costs=costs)
-            self._was_used |= bool(new.read or new.write or drive.report.slow)
         lag_s = self._lag.allowance_s(monotonic())
-        for drive in drives if self._may_probe else ():
+        for drive in drives if self._sleep else ():
             before = drive.report
             drive.take_report(
                 judge_speed(before, measured[drive], _beside(drive, drives), remote, lag_s)
@@ -125,14 +128,18 @@ class DriveJudge:
         is_open = 0 < self._open_rounds <= _OPEN_ROUNDS_MAX
         self._unprobed_rounds += 1
         is_due = is_open or self._unprobed_rounds >= _PROBE_ROUNDS
-        if not (is_due and drives and len(reports) > 1 and self._may_probe and self._may_probe()):
+        if not (is_due and drives and len(reports) > 1 and self._sleep) or self._sleep.is_asleep():
             return
+        work = self._sleep.work()
+        is_active = is_open or work != self._probed_work or any(one.slow for one in reports)
+        writes = is_active or any(drive.checks.pause_s > _SLOW_CHECK_S for drive in drives)
         for drive in drives:
+            drive.checks.pause_s = 0.0
             if drive not in self._probes:
-                self._probes[drive] = background.start(partial(probe_drive, drive))
-        if self.cluster is not None and None not in self._probes and (is_open or self._was_used):
+                self._probes[drive] = background.start(partial(probe_drive, drive, writes=writes))
+        if self.cluster is not None and None not in self._probes and is_active:
             self._probes[None] = background.start(partial(probe_link, self.cluster.storage_peers()))
-        self._unprobed_rounds, self._was_used = 0, False
+        self._unprobed_rounds, self._probed_work = 0, work
 
     def _tell_catalog(
         self, drives: Sequence[PosixDrive], remote: Mapping[DriveId, DriveReport]

@@ -1,7 +1,8 @@
 """Drive health monitoring. Directories are polled, because open files keep working in a directory that was wiped.
 
-Each data directory is probed twice a second on its own thread, so a hung drive does not delay the probes of the others. A
-fault takes the whole drive out of service immediately: its shards, its catalog and its copy of the control store.
+Each data directory is probed twice a second on its own thread, so a hung drive does not delay the probes of the others. The
+thread wakes the event loop only if there is something to do. A fault takes the whole drive out of service immediately: its
+shards, its catalog and its copy of the control store.
 
 - Healthy: in service. A drive that was only offline returns with the same ID.
 - Wiped (the same directory, but blank) or replaced (a new, empty filesystem): formatted as a new drive that takes the old one's
@@ -23,17 +24,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from enum import Enum
 from functools import partial
 from pathlib import Path
+from threading import Event
 from time import monotonic
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import apsw
 import structlog
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import same_directory
@@ -42,7 +45,7 @@ from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.discovery import is_filesystem, read_remote_control
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.labels import DriveLabel, misplacement, read_labels
-from objstore.free_space import space_of
+from objstore.free_space import EXHAUSTED, space_of
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.replicas.trust import is_damage, is_failure
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -51,7 +54,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.sqlite.file import NO_SPACE, descriptors_of
 from objstore.storage.headroom import usage_of
-from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
+from objstore.storage.layout import IDENTITY_NAME, SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
 from objstore.survey import HANGS, await_filesystem, hangs
@@ -117,6 +120,7 @@ class _Health(NamedTuple):
     """The drive that is in the directory instead of the expected one."""
 
 
+_HEALTHY: Final = _Health(DriveState.FINE)
 _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
 
 
@@ -136,6 +140,7 @@ class ControlOnDrives(ControlStore, Protocol):
         """Return whether the online drive with the ID `name` lacks a current copy of the control store.
 
         The usual cause is that the drive was full, so its copy missed writes. The monitor then calls `adopt` to rewrite the copy.
+        Any thread may call this.
         """
         ...
 
@@ -148,7 +153,10 @@ class ControlOnDrives(ControlStore, Protocol):
 
 
 class ReplicasOnDrives(Protocol):
-    """The interface through which the drive monitor manages the catalog replicas on this node's drives."""
+    """The interface through which the drive monitor manages the catalog replicas on this node's drives.
+
+    Any thread may call `growth_bytes` and `fault_of`.
+    """
 
     def growth_bytes(self, drive: DriveId) -> int: ...
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None: ...
@@ -195,10 +203,10 @@ class DriveMonitor:
 
     async def _watch(self, data_dir: DataDirectory) -> None:
         thread = Threads(1, f"watch {data_dir.directory.name}")
-        previous, count = _Health(DriveState.FINE), 0
+        previous, count, stopped = _HEALTHY, 0, Event()
         try:
             while True:
-                health = await self._timed_check(thread, data_dir, previous)
+                health = await _in_thread(thread, partial(self._poll, data_dir, previous, stopped))
                 self._replicas.limit(data_dir.drive_id, lacks_room=health.lacks_room)
                 count = count + 1 if health == previous else 1
                 previous = health
@@ -221,33 +229,39 @@ class DriveMonitor:
                 pause_s = FAST_POLL_S if is_near_reserve else timeouts.current.drive_poll_s
                 await asyncio.sleep(until_tick(pause_s))
         finally:
+            stopped.set()
             thread.close(cancels=True)
 
-    async def _timed_check(
-        self, thread: Threads, data_dir: DataDirectory, last: _Health
-    ) -> _Health:
-        check = partial(self._check, data_dir, self._replicas.growth_bytes(data_dir.drive_id))
-        if (drive := data_dir.drive) is None:
-            return await _in_thread(thread, check)
-        if last.state is DriveState.FINE and not last.lacks_room and self._dirs.is_asleep():
-            with contextlib.suppress(DriveUnavailable):
-                await drive.ping()  # Unlike a read, it does not even change an access time.
-                return last
-        drive.checks.begin(monotonic())
-        try:
-            return await _in_thread(thread, check)
-        finally:
-            drive.checks.end(monotonic())
+    def _poll(self, data_dir: DataDirectory, last: _Health, stopped: Event) -> _Health:
+        """Check a directory, and repeat that while it is in service and nothing is wrong. Blocks."""
+        health, checked = last, None
+        while (drive := data_dir.drive) is not None:
+            drive.checks.begin(monotonic())
+            try:
+                signs = _signs(data_dir.directory, self._replicas.growth_bytes(data_dir.drive_id))
+                if signs != checked or EXHAUSTED or self._is_probe_due(data_dir):
+                    health, checked = self._check(data_dir), signs
+            finally:
+                drive.checks.end(monotonic())
+            if (
+                not (health == last == _HEALTHY)
+                or data_dir.is_suspect
+                or drive.failure
+                or self._replicas.fault_of(data_dir.drive_id)
+                or self._control.was_full(data_dir.drive_id)
+                or stopped.wait(-monotonic() % timeouts.current.drive_poll_s)
+            ):
+                return health
+        return self._check(data_dir)
 
-    def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
-        """Check a data directory's health, and whether it has space for its catalog to grow by `growth_bytes`. May block."""
+    def _is_probe_due(self, data_dir: DataDirectory) -> bool:
+        return not self._dirs.is_asleep() and monotonic() >= data_dir.probe_at
+
+    def _check(self, data_dir: DataDirectory) -> _Health:
+        """Check a data directory's health, and whether it has space for its catalog to grow. May block."""
+        growth_bytes = self._replicas.growth_bytes(data_dir.drive_id)
         state = check_directory(data_dir)
-        if (
-            state is DriveState.FINE
-            and data_dir.drive is not None
-            and monotonic() >= data_dir.probe_at
-            and not self._dirs.is_asleep()
-        ):
+        if state is DriveState.FINE and data_dir.drive and self._is_probe_due(data_dir):
             state = _probe(data_dir)
         try:
             if state in {DriveState.BLANK, DriveState.NO_CATALOG}:
@@ -476,6 +490,17 @@ def _state(data_dir: DataDirectory) -> DriveState:
     return DriveState.READ_ONLY if is_read_only else DriveState.FINE
 
 
+def _signs(directory: Path, growth_bytes: int) -> object:
+    """Return a value that changes before the result of a health check does. It is cheap, and wakes no disk."""
+    with contextlib.suppress(OSError):
+        if not hangs(directory):
+            files = map(os.stat, (directory, f"{directory}/{IDENTITY_NAME}"))
+            space = space_of(directory)
+            stamps = [(one.st_dev, one.st_ino, one.st_mtime_ns, one.st_ctime_ns) for one in files]
+            return stamps, space.is_read_only, (space.free_bytes - growth_bytes) // (8 * MIB)
+    return object()
+
+
 def _exists(path: Path) -> bool:
     """Return whether a path exists. Raises `OSError` on I/O errors, which `Path.exists` hides since Python 3.14."""
     try:
@@ -502,11 +527,12 @@ def _last_change(directory: Path) -> int:
 
 
 def _probe(data_dir: DataDirectory) -> DriveState:
-    """Write and sync a test file, so that a filesystem failure is detected even on an idle drive."""
+    """Make the smallest durable change, so that a filesystem failure is detected even on an idle drive."""
     data_dir.probe_at = monotonic() + timeouts.current.drive_probe_s
     try:
-        verify_writable(data_dir)
-    except DriveUnavailable as error:
+        os.utime(folder := data_dir.directory / TMP_NAME)
+        machine.sync_directory(folder)
+    except OSError as error:
         if _state_of(error) is DriveState.FAILING:
             return DriveState.FAILING
     return DriveState.FINE

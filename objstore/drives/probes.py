@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
+from time import monotonic
 from typing import Final
 
+from objstore import machine
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import KIB, MIB
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import BulkMethod
+from objstore.sqlite.ballast import SUFFIX
 from objstore.storage.layout import TMP_NAME
 from objstore.storage.posix_drive import PosixDrive
 from objstore.survey import time_test_file
@@ -30,7 +36,7 @@ _LINK_COST_MIN: Final = 0.001
 _FREE_BYTES_MIN: Final = 16 * MIB
 
 
-async def probe_drive(drive: PosixDrive) -> float:
+async def probe_drive(drive: PosixDrive, *, writes: bool) -> float:
     """Return the seconds per MiB, including what else the drive has written meanwhile, or 0 after an error."""
 
     def measure(size_bytes: int) -> float:
@@ -40,8 +46,22 @@ async def probe_drive(drive: PosixDrive) -> float:
 
     with suppress(ObjstoreError, OSError):
         has_space = (await drive.usage()).takes(_FREE_BYTES_MIN)
+        if not writes:
+            return await drive.run(lambda: _time_read(drive.directory, may_fill=has_space))
         return await drive.run(lambda: measure(MIB if has_space else 0))
     return 0.0
+
+
+def _time_read(directory: Path, *, may_fill: bool) -> float:
+    """Read from the catalog's ballast file, whose content does not matter. Only blocks that were written come from the drive."""
+    with (directory / f"{CATALOG_FILE_NAME}{SUFFIX}").open("r+b", buffering=0) as file:
+        if may_fill and os.pread(file.fileno(), KIB, MIB - KIB) == bytes(KIB):
+            file.write(os.urandom(MIB))
+            machine.sync_content(file.fileno())
+        machine.forget_pages(file.fileno())
+        begun_s = monotonic()
+        os.pread(file.fileno(), MIB, 0)
+        return monotonic() - begun_s
 
 
 async def probe_link(peers: Sequence[RemoteNode]) -> float:

@@ -201,14 +201,11 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         return replace(backend, settings=settings)
     _check_block_size(backend)
     local = backend.directories
-    if settings.storage.drive_sleep:
-        local.is_asleep = DriveSleep(local.drives, backend.catalog_writers).is_asleep
-    judge = DriveJudge(
-        local.drives,
-        backend.cluster_drives(),
-        backend.replica_host(),
-        lambda: not local.is_asleep(),
+    sleep = DriveSleep(
+        local.drives, backend.catalog_writers, is_enabled=settings.storage.drive_sleep
     )
+    local.is_asleep = sleep.is_asleep
+    judge = DriveJudge(local.drives, backend.cluster_drives(), backend.replica_host(), sleep)
     await process.start(judge.run)
     return backend
 

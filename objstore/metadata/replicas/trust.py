@@ -122,7 +122,7 @@ class ReplicaTrust:
 
     def damaged_of(self, replica: ReplicaId) -> Iterator[PartitionId]:
         """Yield the partitions in which the given replica has stopped taking part in consensus because its data is damaged."""
-        return (partition for holder, partition in self._damaged if holder == replica)
+        return (partition for holder, partition in self._damaged.copy() if holder == replica)
 
     def unreadable_of(
         self, replica: ReplicaId, now: float
@@ -131,7 +131,7 @@ class ReplicaTrust:
 
         An I/O error is converted to `CorruptRecord`, because an unreadable sector requires a rebuild just as corruption does.
         """
-        for (holder, partition), (since, cause) in self._unreadable.items():
+        for (holder, partition), (since, cause) in self._unreadable.copy().items():
             if holder == replica and since + SETTLED_S <= now:
                 found = cause if is_damage(cause) else CorruptRecord(f"cannot be read: {cause}")
                 yield partition, found

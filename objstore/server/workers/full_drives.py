@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from objstore.free_space import EXHAUSTED
+from objstore.free_space import EXHAUSTED, ON_EXHAUSTED
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
-from objstore.tasks import until_tick
 
 __all__ = ["DRIVE_FULL", "on_drive_full", "report_full_drives"]
 
@@ -24,9 +24,15 @@ async def on_drive_full(directory: str) -> None:
 
 
 async def report_full_drives(main: Client) -> None:
-    while True:
-        for directory in tuple(EXHAUSTED):
-            with suppress(ObjstoreError):
-                await DRIVE_FULL.call(main, str(directory))
-                EXHAUSTED.pop(directory, None)
-        await asyncio.sleep(until_tick(_INTERVAL_S))
+    noted = asyncio.Event()
+    ON_EXHAUSTED.add(wake := partial(asyncio.get_running_loop().call_soon_threadsafe, noted.set))
+    try:
+        while EXHAUSTED or await noted.wait():
+            noted.clear()
+            for directory in tuple(EXHAUSTED):
+                with suppress(ObjstoreError):
+                    await DRIVE_FULL.call(main, str(directory))
+                    EXHAUSTED.pop(directory, None)
+            await asyncio.sleep(_INTERVAL_S)
+    finally:
+        ON_EXHAUSTED.remove(wake)

@@ -7,6 +7,7 @@ import errno
 import os
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import apsw
 import pytest
@@ -255,6 +256,14 @@ def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_rem
         sound(path, data)
 
     monkeypatch.setattr(monitor, "replace_file", replace_file)
+    sync = monitor.machine.sync_directory
+
+    def sync_directory(path, *arguments):
+        if path.parent in failed:
+            raise OSError(errno.EIO, "Input/output error", str(path))
+        return sync(path, *arguments)
+
+    monkeypatch.setattr(monitor.machine, "sync_directory", sync_directory)
     set_timeouts(drive_probe_s=0.0)
     monkeypatch.setattr(failed_mount, "BACKOFF_S", 0.0)
 
@@ -290,6 +299,22 @@ def test_drives_come_back_online_after_all_of_them_were_offline_at_the_same_time
                 data_dir.directory.with_suffix(".away").rename(data_dir.directory)
             await until(node.is_whole, timeout_s=60)
             assert await node.found(b"k") == b"1"
+
+    asyncio.run(scenario())
+
+
+def test_healthy_drives_are_polled_without_waking_the_event_loop(
+    tmp_path, monkeypatch, set_timeouts
+):
+    checks, handoffs = Mock(wraps=monitor._signs), Mock(wraps=monitor.ThreadCall)
+    monkeypatch.setattr(monitor, "_signs", checks)
+    monkeypatch.setattr(monitor, "ThreadCall", handoffs)
+    set_timeouts(drive_poll_s=0.005)
+
+    async def scenario():
+        async with open_node(tmp_path) as node:
+            await until(lambda: checks.call_count > 60)
+            assert handoffs.call_count == len(node.sites.listed)
 
     asyncio.run(scenario())
 
