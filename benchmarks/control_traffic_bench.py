@@ -3,9 +3,9 @@
     .venv/bin/python -m benchmarks.control_traffic_bench [--nodes 60]
 
 The simulated nodes run the real coordination code with 256 partitions and one drive each. Reports and availability polls are
-recorded as they are sent. Heartbeats and drive polls are encoded from typical values, at the real intervals. A message is an RPC
+recorded as they are sent. Heartbeats are encoded from typical values, at the real intervals. A message is an RPC
 request or response. Bytes are those of RPC frames, sent plus received, without TLS, TCP and IP headers. Traffic with etcd is
-not included: an idle cluster writes nothing, and the coordinator reads one key twice per second.
+not included: an idle cluster writes nothing, and the coordinator reads one key every 2 seconds.
 """
 
 from __future__ import annotations
@@ -18,20 +18,16 @@ from statistics import median
 import pytest
 
 from objstore.cluster.peers import peer
-from objstore.drives import cluster_drives
-from objstore.drives.published import PublishedDirectory
 from objstore.metadata.nodes import availability, coordination
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.rpc.frames import Answer, Request, encode_frame
 from tests.kit import simulated_cluster
 from tests.kit.simulated_cluster import Cluster, finish
 
-ID = "0123456789abcdef"
 REQUEST_ID = 1_000_000
 NOW_MS = 1_800_000_000_000
 INTERVALS_S = {
     peer.BEAT.name: peer._BEAT_S,  # noqa: SLF001 - the real interval
-    cluster_drives.DIRECTORIES.name: cluster_drives._POLL_S,  # noqa: SLF001 - the real interval
     availability.AVAILABILITY.name: availability.POLL_S,
     coordination.REPORT.name: coordination.REPORT_S,
 }
@@ -52,9 +48,8 @@ def measure(cluster):
         record(link, method, body, response)
         return response
 
-    send, sites = simulated_cluster.Peer.call, cluster_drives.DIRECTORIES
-    beat = peer.BEAT.response.encode(peer.Beat(NOW_MS, (0, 0, 1_000_000, 1)))
-    drives = sites.response.encode([PublishedDirectory(ID, ID, "/mnt/drive1/objstore", "")])
+    send = simulated_cluster.Peer.call
+    beat = peer.BEAT.response.encode(peer.Beat(NOW_MS, (0, 0, 1_000_000, 1), 1 << 63))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(simulated_cluster.Peer, "call", call)
         for node in cluster.nodes:
@@ -62,7 +57,6 @@ def measure(cluster):
             finish(node.availability.poll())
             for link in node.peers:
                 record(link, peer.BEAT.name, b"", beat)
-                record(link, sites.name, sites.request.encode(ID), drives)
     return messages, size
 
 

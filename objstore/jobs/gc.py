@@ -89,7 +89,7 @@ class GarbageCollector(Job):
     async def wait_for_work(self) -> None:
         """Wait longer while entries are blocked by offline drives, because each run retries them."""
         pause_s = _BLOCKED_S if self._rounds.kept_count else _IDLE_S
-        await self.rest(pause_s)
+        await self.pause(pause_s)
         self._rounds.rest(pause_s, self._data.lives())
 
     async def status(self) -> JobStatus:
@@ -131,7 +131,7 @@ class TrashPurger(Job):
         """Wait for the next run, and meanwhile purge the drives that are full."""
         steps = ceil(self.interval_s / _FULL_RETENTION_S)
         for _ in range(steps):
-            await self.rest(self.interval_s / steps)
+            await self.pause(self.interval_s / steps)
             for drive in () if self.are_drives_asleep() else tuple(self._drives):
                 with suppress(ObjstoreError):
                     usage = await drive.usage()

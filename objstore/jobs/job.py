@@ -22,7 +22,6 @@ NO_BUCKET: Final = BucketId(bytes(16))
 """The bucket ID of catalog commands that address a whole partition."""
 COUNTED_MAX: Final = 1000
 """A status counts a queue up to this length."""
-_TICK_S: Final = 0.5
 
 Pause = Callable[[float], Awaitable[None]]
 
@@ -100,12 +99,7 @@ class Job(ABC):
         """Do one unit of work. It can be cancelled at any point. If it raises, the runner retries with backoff."""
 
     async def wait_for_work(self) -> None:
-        await self.rest(self.interval_s)
-
-    async def rest(self, seconds: float) -> None:
-        """Like `pause`, but end on a tick, on which the process wakes anyway."""
-        is_exact = self._pause is not None or seconds < 2 * _TICK_S
-        await self.pause(seconds + (0 if is_exact else until_tick(_TICK_S) - _TICK_S))
+        await self.pause(self.interval_s)
 
     async def status(self) -> JobStatus | None:
         """Return what this node knows about the job's progress. Every node is asked, whatever the scope.
@@ -118,6 +112,9 @@ class Job(ABC):
         return ()
 
     async def pause(self, seconds: float) -> None:
+        """A pause of whole seconds ends on the nearest half second, when the process wakes anyway."""
+        if self._pause is None and seconds and not seconds % 1:
+            seconds += (until_tick(0.5) + 0.25) % 0.5 - 0.25
         await (self._pause or asyncio.sleep)(seconds)
 
     async def throttle(self, busy_s: float, duty_percent: int = 50) -> None:

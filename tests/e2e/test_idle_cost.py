@@ -44,7 +44,6 @@ def await_budgets(folder, budgets):
         return not left
 
     wait_until(are_within, lambda: f"per second: {rates}; allowed: {budgets}")
-    print("RATES", rates)
 
 
 def check_idle(folder, nodes, main, worker):
@@ -66,9 +65,15 @@ def check_idle(folder, nodes, main, worker):
 
 
 def test_one_directory(tmp_path):
-    check_idle(tmp_path, 1, main={}, worker={})
+    main, worker = (
+        {"timers": 24, "handoffs": 5, "calls": 0.5},
+        {"timers": 8, "handoffs": 1, "calls": 1},
+    )
+    check_idle(tmp_path, 1, main, worker)
 
 
 def test_three_nodes(tmp_path):
     require("etcd")
-    check_idle(tmp_path, 3, main={}, worker={})
+    # Per second, a node sends 4 heartbeats, 2 lease requests, 2 reports and 1 availability poll.
+    main = {"timers": 50, "handoffs": 4, "calls": 12, "store.sites": 0.5, "etcd": 3}
+    check_idle(tmp_path, 3, main, {"timers": 12, "handoffs": 1, "calls": 3, "beat": 1.5})

@@ -160,6 +160,35 @@ def test_periodic_loops_wake_together_whenever_they_started():
     assert run_in_virtual_time(gather(loops)) == [[0.5, 1.0], [1.0, 2.0], [1.0, 1.5]]
 
 
+def test_a_quiet_loop_runs_after_each_change_and_at_most_once_per_tick():
+    async def scenario():
+        loop, changes, times = asyncio.get_running_loop(), tasks.Changes(), []
+        pacer = tasks.Pacer(changes)
+        for at_s in (3.2, 3.25, 3.26):  # The later ones come during a round.
+            loop.call_at(at_s, changes.notify)
+        for is_quiet in (False, True, True, True):
+            await pacer.pause(0.5, is_quiet=is_quiet)
+            times.append(round(loop.time(), 6))
+            await asyncio.sleep(0.1)
+        return times
+
+    assert run_in_virtual_time(scenario()) == [0.5, 3.2, 3.5, tasks.QUIET_S]
+
+
+def test_waiting_for_an_event_ends_by_timeout_by_cancellation_or_when_it_is_set():
+    async def scenario():
+        event = asyncio.Event()
+        assert not await tasks.wait_for_event(event, 1)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(tasks.wait_for_event(event, 5), 1)
+        asyncio.get_running_loop().call_later(1, event.set)
+        assert await tasks.wait_for_event(event, 5)
+        assert await tasks.wait_for_event(event, 0)
+        assert "waiters" not in repr(event)
+
+    run_in_virtual_time(scenario())
+
+
 def serving(*fatal):
     """Give the current task the supervisor of a node that has started."""
     supervisor = TaskSupervisor(*fatal)

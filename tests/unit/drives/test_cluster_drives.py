@@ -10,12 +10,14 @@ import pytest
 from objstore.cluster.failure_detector import Health
 from objstore.drives import cluster_drives as module
 from objstore.drives.cluster_drives import DIRECTORIES, ClusterDrives
-from objstore.drives.published import PublishedDirectory
+from objstore.drives.published import PublishedDirectory, digest_of
 from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.storage.offline_drive import OfflineDrive
+from objstore.storage.verdict import DriveReport
 from objstore.tasks import Changes, background
+from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 STORE = "s"
 
@@ -111,6 +113,31 @@ def test_drives_of_unreachable_node_are_offline_until_it_returns(way, monkeypatc
             following.cancel()
 
     asyncio.run(scenario())
+
+
+def test_list_is_fetched_only_when_a_heartbeat_shows_another_one() -> None:
+    async def scenario():
+        peer = FakePeer("far")
+        drives = ClusterDrives(STORE, [peer], verdicts := Verdicts(peer), {})
+
+        async def beat():
+            verdicts.drive_digests["far"] = digest_of(*peer.sites)
+            verdicts.changes.notify()
+            await asyncio.sleep(1.1)
+
+        async with background(drives.follow):
+            peer.has("slot", "one")
+            await beat()
+            peer.has("slot", "two")
+            await asyncio.sleep(60)
+            assert drives["slot"].drive_id == "one"
+            await beat()
+            assert drives["slot"].drive_id == "two"
+            peer.sites = [msgspec.structs.replace(peer.sites[0], report=DriveReport(stalled_s=0.5))]
+            await beat()
+            assert drives.reports()["two"].stalled_s == 0.5
+
+    run_in_virtual_time(scenario())
 
 
 def test_node_with_offline_drive_is_polled_more_often(monkeypatch) -> None:
