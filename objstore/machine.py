@@ -36,7 +36,7 @@ import tempfile
 import termios
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -58,6 +58,7 @@ __all__ = [
     "is_locked_by_others",
     "limit_unsent_bytes",
     "lower_thread_priority",
+    "release_ports",
     "reserve",
     "resident_bytes",
     "shared_memory",
@@ -68,6 +69,8 @@ __all__ = [
 ]
 
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
+_PR_GET_SECCOMP: Final = 21
+_PIDFD_GETFD: Final = 438
 _DATA_NICE: Final = 5
 UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
@@ -179,6 +182,22 @@ def give_back(descriptor: int, offset: int, size_bytes: int) -> bool:
         return False
     offsets = ctypes.c_int64(offset), ctypes.c_int64(size_bytes)
     return bool(_FALLOCATE(descriptor, _PUNCH_HOLE, *offsets) == 0)
+
+
+def release_ports(child: int) -> None:
+    """Shut down the TCP sockets of a child that is about to be killed. A hung drive can keep it from closing them."""
+    if not hasattr(os, "pidfd_open") or _LIBRARY.prctl(_PR_GET_SECCOMP):
+        return  # A seccomp filter could kill this process for the attempt.
+    with suppress(OSError), ExitStack() as stack:
+        os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # Fails for a stranger.
+        stack.callback(os.close, process := os.pidfd_open(child))
+        for link in Path(f"/proc/{child}/fd").iterdir():
+            with suppress(OSError, ValueError):
+                if str(link.readlink()).startswith("socket:"):
+                    copy = _LIBRARY.syscall(_PIDFD_GETFD, process, int(link.name), 0)
+                    with socket.socket(fileno=copy) as end:
+                        if end.proto == socket.IPPROTO_TCP:
+                            end.shutdown(socket.SHUT_RDWR)
 
 
 class ThreadPool(ThreadPoolExecutor):

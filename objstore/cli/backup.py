@@ -274,9 +274,10 @@ def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
 def _save_directories(
     dirs: Sequence[Path], to: Path, keep: int, verify_percent: int, line: _Line
 ) -> Backup:
+    from objstore.cli.hung_directories import surveyed_directories  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
-    dirs = store_directories(dirs)
+    dirs = surveyed_directories(dirs)
     return create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
 
 

@@ -26,7 +26,7 @@ from objstore.cli.output import echo_response, json_result
 from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
-from objstore.config.volumes import concerns_minio, store_directories
+from objstore.config.volumes import concerns_minio
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -440,10 +440,11 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_js
 @json_option
 def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
     from objstore.cli.cluster.check import print_check  # noqa: PLC0415 - see the module docstring
+    from objstore.cli.hung_directories import surveyed_directories  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
-        result = check_store(store_directories(dirs))
+        result = check_store(surveyed_directories(dirs))
     except StartupError as error:
         return print_startup_error(error, "objstore-node check cannot open the store:")
     return print_check(result, is_json=is_json)

@@ -20,6 +20,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Self, TypeAlias
 
@@ -72,7 +73,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
-from objstore.survey import hangs
+from objstore.survey import attempt, hangs
 from objstore.tasks import shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
@@ -300,7 +301,8 @@ class DataDirectories:
         with suppress(OSError, StorageFull):
             for data_dir in online:
                 # Shielded: a late write would overwrite the record of a clean shutdown.
-                await shielded(asyncio.to_thread(self._mark, data_dir, is_closed=False))
+                mark = partial(self._mark, data_dir, is_closed=False)
+                await shielded(asyncio.to_thread(attempt, data_dir.directory, mark))
             await _record_run(control, self._run, [data_dir.drive_id for data_dir in online])
 
     async def is_stale(self, control: ControlStore, data_dir: DataDirectory) -> bool:
@@ -448,14 +450,16 @@ class DataDirectories:
 
     def _open(self, data_dir: DataDirectory, *, expected: DriveId | None = None) -> None:
         try:
-            status = data_dir.directory.stat()
-            drive = PosixDrive.open(
+            status = attempt(data_dir.directory, data_dir.directory.stat)
+            opening = partial(
+                PosixDrive.open,
                 data_dir.directory,
                 cluster_id=self.cluster_id,
                 clock=self.clock,
                 settings=self._settings,
                 system=self._system,
             )
+            drive = attempt(data_dir.directory, opening, PosixDrive.close)
         except (DriveUnavailable, OSError) as error:
             data_dir.cause = str(error)
             return

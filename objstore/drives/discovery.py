@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -44,7 +45,7 @@ from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
-from objstore.survey import HANGS, hangs, responding
+from objstore.survey import HANGS, attempt, responding
 
 __all__ = [
     "ControlCopy",
@@ -104,8 +105,13 @@ def discover_directories(
         known = ({}, {}) if remote is None else (remote.records, remote.addresses)
         causes = {at: misplacement(label, store, own, *known) for at, label in labels.items()}
         strays = {at: cause for at, cause in causes.items() if cause}
-    strays |= dict.fromkeys(filter(hangs, directories), HANGS)
-    drives = {at: _inspect(at, is_shared=is_shared) for at in directories if at not in strays}
+    drives = {}
+    for at in directories:
+        try:
+            if at not in strays:
+                drives[at] = attempt(at, partial(_inspect, at, is_shared=is_shared))
+        except TimeoutError:
+            strays[at] = HANGS
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
     newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
     unopened = {at: one._replace(cause=one.unopened) for at, one in drives.items() if one.unopened}
@@ -258,13 +264,18 @@ def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
     members = PartitionMembers({})
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
-        if not _exists(path):
-            continue
         with suppress(ObjstoreError, apsw.Error, OSError):
-            forget_cached(path)
-            with closing(open_reader(path, cache_kib=CACHE_KIB)) as connection:
-                members.find(log_ends(connection))
+            if _exists(path):
+                with closing(
+                    attempt(path, partial(_recovered, path), apsw.Connection.close)
+                ) as connection:
+                    members.find(log_ends(connection))
     return frozenset(frozenset(map(DriveId, m.voters)) for m in members.known.values())
+
+
+def _recovered(path: Path) -> apsw.Connection:
+    forget_cached(path)
+    return open_reader(path, cache_kib=CACHE_KIB)
 
 
 def _probe(

@@ -45,7 +45,9 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
         raise StartupError(
             f"max_connections is {connections_max}, which requires {needed} open files with "
             f"{counted(directories, 'directory', 'directories')}, but this process may open only {granted} files",
-            next_step="lower --max-connections or raise the limit (ulimit -n, LimitNOFILE=)",
+            next_step="lower --max-connections or raise the limit (ulimit -n, LimitNOFILE=)"
+            if granted > (fixed := _needed(0, directories))
+            else f"raise the limit (ulimit -n, LimitNOFILE=): the server needs {fixed} files before its first connection",
         )
 
 

@@ -180,7 +180,8 @@ class DriveInventory(Job):
         if not self.out_after_s:
             return f"Its catalog replicas {catalog}. Its shards stay, because drive_out_after_s is 0. {remedy}"
         minutes = max(1, ceil((self.out_after_s - absence.offline_s) / 60))
-        return f"Its catalog replicas {catalog}, and its shards are rebuilt elsewhere within {minutes} min."
+        condition = "" if drive.mark else ", if the other drives suffice"
+        return f"Its catalog replicas {catalog}, and its shards are rebuilt elsewhere within {minutes} min{condition}."
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

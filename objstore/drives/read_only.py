@@ -18,6 +18,7 @@ from objstore.sqlite.overlay import overlay
 from objstore.storage.layout import MARK_NAME
 from objstore.storage.posix_drive import is_served
 from objstore.storage.scratch_folder import ScratchFolder
+from objstore.survey import responding
 
 __all__ = ["is_in_use", "read_files", "read_only", "require_unchanged"]
 
@@ -61,7 +62,7 @@ def require_unchanged() -> None:
 
 def read_files(directories: Sequence[Path], work: Callable[[], T]) -> T:
     """Run `work`, which can also read beside a server. It calls `require_unchanged`, and is repeated if a server has started."""
-    with suppress(_NoView), read_only(directories):
+    with suppress(_NoView), read_only(responding(directories)):
         return work()
     return work()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 import apsw
@@ -19,6 +20,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.sqlite.ballast import BALLAST_BYTES
 from objstore.sqlite.overlay import overlaid
+from objstore.survey import attempt
 
 __all__ = ["ReplicaStores"]
 
@@ -93,7 +95,8 @@ class ReplicaStores:
             self._unusable[data_dir.drive_id] = CorruptRecord("the catalog file is missing")
             return None
         try:
-            store = ReplicaStore(
+            opening = partial(
+                ReplicaStore,
                 path,
                 ReplicaId(data_dir.drive_id),
                 self._transport,
@@ -102,6 +105,7 @@ class ReplicaStores:
                 kept_bytes=BALLAST_BYTES,
                 permit=self.permit,
             )
+            store = attempt(path, opening, ReplicaStore.discard)
         except (apsw.Error, ObjstoreError, OSError) as error:
             _log.error("replica_store_unusable", directory=data_dir.path, cause=str(error))
             self._unusable[data_dir.drive_id] = error

@@ -45,6 +45,7 @@ from objstore.model.startup import StartupError
 from objstore.model.versioned import RecordCodec
 from objstore.storage.layout import quarantine_files
 from objstore.storage.publish import create_file
+from objstore.survey import attempt
 
 __all__ = [
     "FINGERPRINT_KEY",
@@ -160,7 +161,7 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
     repaired = [await asyncio.to_thread(_repair, copy, correct) for copy in bad]
     for directory in directories:
         with suppress(OSError):
-            await asyncio.to_thread((directory / RESET_FILE).unlink)
+            await asyncio.to_thread(attempt, directory, (directory / RESET_FILE).unlink)
     return len(bad) < len(copies) or any(repaired)
 
 

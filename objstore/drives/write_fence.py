@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,7 @@ import apsw
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.instant import Instant
 from objstore.sqlite.file import open_reader
+from objstore.survey import attempt
 
 __all__ = ["write_fence"]
 
@@ -33,8 +35,11 @@ def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
         with suppress(OSError, apsw.Error):
-            if path.exists():
-                with closing(open_reader(path, cache_kib=_CACHE_KIB)) as connection:
-                    fence = connection.execute("SELECT max(fence) FROM partitions").get
-                    found.append(Instant(fence or 0))
+            found.append(attempt(path, partial(_fence_in, path)))
     return max(found)
+
+
+def _fence_in(path: Path) -> Instant:
+    path.stat()
+    with closing(open_reader(path, cache_kib=_CACHE_KIB)) as connection:
+        return Instant(connection.execute("SELECT max(fence) FROM partitions").get or 0)

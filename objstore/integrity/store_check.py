@@ -49,6 +49,7 @@ from objstore.storage.format import ShardId
 from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
+from objstore.survey import hangs, responding
 
 __all__ = ["OBJECTS_NAMED_MAX", "CheckedDirectory", "StoreCheck", "check_store"]
 
@@ -143,7 +144,7 @@ class StoreCheck:
 
 def check_store(directories: Sequence[Path]) -> StoreCheck:
     """Check all directories of a store. Blocks. Raises `StartupError` if no control store can be read."""
-    require_readable(directories)
+    require_readable(responding(directories))
     return read_files(directories, lambda: _check(list(dict.fromkeys(directories))))
 
 
@@ -224,7 +225,7 @@ def _check_objects(
 
 
 def _absence(directory: Path) -> str:
-    if directory.is_dir():
+    if hangs(directory) or directory.is_dir():
         return ""
     return "it is not a directory" if directory.exists() else "there is no such directory"
 

@@ -47,6 +47,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
 from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
+from objstore.survey import HANGS, hangs
 
 __all__ = [
     "CatalogWalk",
@@ -121,6 +122,8 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
 
 
 def why_no_layout(directory: Path) -> str:
+    if hangs(directory):
+        return HANGS
     if not os.path.exists(directory):  # noqa: PTH110 - does not raise on a failed disk
         return "there is no such directory"
     if not directory.is_dir():

@@ -5,9 +5,9 @@ Even a delete or a leader change would then fail. Releasing space lets the check
 WAL's existing blocks, which no other file can take.
 
 The space is released in small steps, because the program that filled the drive immediately takes what the database leaves free.
+A copy-on-write filesystem frees no part of an extent, and at a quota it refuses to shorten a file. There the file is removed.
 
-Only the database's writer thread uses the ballast file. The file is opened only once, together with the database, so that it is
-not re-created in a directory that has since been wiped.
+Only the database's writer thread uses the ballast file. It is not re-created in a directory that has been wiped.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Final, TypeVar
 import apsw
 
 from objstore import machine
-from objstore.free_space import space_of
+from objstore.free_space import NO_ROOM, space_of
 from objstore.model.limits import KIB, MIB
 
 __all__ = ["BALLAST_BYTES", "SUFFIX", "BallastFile", "open_with_ballast"]
@@ -45,14 +45,14 @@ class BallastFile:
     def __init__(self, database: Path, size_bytes: int) -> None:
         """Open the ballast file and preallocate its space. A size of 0 disables it."""
         self._file = -1
+        self._database, self._path = database, Path(f"{database}{SUFFIX}")
         self._size_bytes = self._size_bytes_max = self._held_bytes = 0
         self._step_bytes = 0
         self._attempted_at = -RETRY_INTERVAL_S
         if not size_bytes:
             return
         try:
-            path = f"{database}{SUFFIX}"
-            self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             drive, file = space_of(self._file), os.fstat(self._file)
         except OSError:
             return
@@ -69,8 +69,8 @@ class BallastFile:
 
     @property
     def is_short(self) -> bool:
-        """Whether the ballast file is open but below its target size, which happens when the drive is or recently was full."""
-        return self._file >= 0 and self._held_bytes < self._size_bytes
+        """Whether the ballast file is below its target size, which happens when the drive is or recently was full."""
+        return self._held_bytes < self._size_bytes
 
     @property
     def wait_s(self) -> float | None:
@@ -104,17 +104,32 @@ class BallastFile:
         if not self._held_bytes:
             return False
         self._attempted_at = monotonic()
-        self._truncate(max(0, self._held_bytes - self._step_bytes))
+        if machine.is_copy_on_write(self._path.parent):
+            self._remove()
+        else:
+            self._truncate(max(0, self._held_bytes - self._step_bytes))
         return True
 
     def close(self) -> None:
         """Close the ballast file. Its reserved space stays allocated on the drive."""
+        self._size_bytes = 0
+        self._close_file()
+
+    def _remove(self) -> None:
+        with suppress(OSError):
+            self._path.unlink()
+        self._close_file()
+
+    def _close_file(self) -> None:
         file, self._file, self._held_bytes = self._file, -1, 0
         if file >= 0:
             os.close(file)
 
     def _allocate(self, size_bytes: int) -> None:
         try:
+            if self._file < 0:
+                self._database.stat()
+                self._file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             if space_of(self._file).free_bytes >= 2 * size_bytes:
                 if not machine.reserve(self._file, size_bytes):
                     os.pwrite(self._file, bytes(size_bytes), 0)
@@ -124,9 +139,12 @@ class BallastFile:
 
     def _truncate(self, size_bytes: int) -> None:
         self._held_bytes = size_bytes
-        with suppress(OSError):
+        try:
             os.ftruncate(self._file, size_bytes)
             os.fsync(self._file)
+        except OSError as error:
+            if error.errno in NO_ROOM:
+                self._remove()
 
 
 def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:

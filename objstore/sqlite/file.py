@@ -46,6 +46,7 @@ from objstore.sqlite.wal_index import (
 __all__ = [
     "NO_SPACE",
     "OBSTACLES",
+    "FullAtSyncError",
     "FullErrorTranslator",
     "check_library",
     "close_writer",
@@ -274,6 +275,10 @@ def _connect_reader(path: Path, cache_kib: int, locking_mode: str) -> apsw.Conne
     return connection
 
 
+class FullAtSyncError(apsw.IOError):
+    """A sync ran out of space, as on NFS. The drive is intact, but unsynced writes may be lost, so the file needs recovery."""
+
+
 class FullErrorTranslator:
     """Context manager that converts SQLite I/O errors caused by lack of space to `apsw.FullError`, which is safe to retry.
 
@@ -296,12 +301,12 @@ class FullErrorTranslator:
             note_exhausted(Path(self._connection.filename).parent)
         elif isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_out_of_space(error):
             note_exhausted(Path(self._connection.filename).parent)
-            raise apsw.FullError(f"not enough free space: {error}") from error
+            is_sync = getattr(error, "extendedresult", 0) in _SYNC_ERRORS
+            kind = FullAtSyncError if is_sync else apsw.FullError
+            raise kind(f"not enough free space: {error}") from error
 
     def _is_out_of_space(self, error: apsw.Error) -> bool:
         kind = getattr(error, "extendedresult", 0)
-        if kind in _SYNC_ERRORS:
-            return False  # a failed sync may have lost earlier writes, so recovery must run
         return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
 
 

@@ -40,6 +40,7 @@ from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
 from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
 from objstore.storage.system import SYSTEM, System
+from objstore.survey import HANGS, hangs
 
 __all__ = [
     "BOOTSTRAP_NAME",
@@ -149,6 +150,8 @@ def read_identity(directory: Path, *, is_shared: bool = False) -> DriveIdentity 
     Raises `DriveUnavailable` if the identity file is unreadable, corrupt or in a newer format, or if it is missing from a
     directory that holds other files.
     """
+    if hangs(directory):
+        raise DriveUnavailable(HANGS, drive=str(directory))
     try:
         data = (directory / IDENTITY_NAME).read_bytes()
     except FileNotFoundError:

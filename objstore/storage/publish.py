@@ -49,6 +49,7 @@ def give_name(temporary: Path, path: Path, system: System) -> None:
         system.link(temporary, path)
     except OSError as error:
         if error.errno not in NO_LINKS:
+            error.strerror = f"{error.strerror} when creating a hard link"
             raise
         if os.path.lexists(path):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from error

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.model.limits import KIB, MIB
+from objstore.sqlite.ballast import BallastFile
 from objstore.sqlite.wal_index import index_of
 from tests.kit.machines.filesystems import mounted
 from tests.kit.machines.fork_server import run_program
@@ -130,6 +132,29 @@ def test_life_cycle(tmp_path, kind, drives, workers):
         run("restore", *backups.glob("2*"), *(f"--to={path}" for path in restored))
         with WarmServer(restored, tuned=BUSY_MACHINE) as server:
             assert_intact(server)
+
+
+def test_ballast_yields_space_at_a_full_btrfs_quota(tmp_path):
+    def append(name, size_bytes):
+        with suppress(OSError), (top / name).open("ab") as file:
+            file.write(BODY[:size_bytes])
+            file.flush()
+            os.fsync(file.fileno())
+            return True
+        return False
+
+    with mounted("btrfs-quota", tmp_path / "a", 96) as top:
+        (top / "db").touch()
+        with closing(BallastFile(top / "db", 4 * MIB)) as ballast:
+            for size_bytes in (4 * MIB, 128 * KIB, 4 * KIB):
+                while append("filler", size_bytes):
+                    pass
+            assert ballast.release()
+            wait_until(lambda: append("db", MIB), lambda: "no space was freed")
+            (top / "filler").unlink()
+            wait_until(
+                lambda: ballast.allocate_if_due() or ballast.is_allocated, lambda: "no ballast"
+            )
 
 
 @pytest.mark.parametrize(

@@ -101,6 +101,22 @@ def test_server_starts_and_shuts_down_around_a_hung_drive(three_drives):
         check_all(server, bodies)
 
 
+def test_check_and_backup_treat_a_hung_drive_as_failed(three_drives, tmp_path):
+    directories = three_drives.directories
+    with serving(three_drives, QUICK | BUSY_MACHINE) as server, ThreadPoolExecutor(2) as pool:
+        write(server, "before")
+        three_drives.freeze(0)
+        commands = ["check", *directories], ["backup", *directories, "--to", tmp_path / "backups"]
+        try:
+            results = [*pool.map(lambda words: run_program(words, {}), commands)]
+        finally:
+            three_drives.thaw(0)
+    for done in results:
+        assert done.returncode == 1, done.stdout + done.stderr
+        assert "drive hangs" in done.stdout + done.stderr
+    assert [*tmp_path.glob("backups/2*")]
+
+
 def test_two_idle_drives_that_hang_go_offline_and_return(drives):
     with serving(
         drives, QUICK | BUSY_MACHINE | with_timeouts(hung_s=8.0, drive_probe_s=0.5)

@@ -24,6 +24,12 @@ TIB = 1024 * GIB
         pytest.param(1, (TIB, 2 * TIB), (0, 0), TIB, id="more free than total"),
         pytest.param(1, (TIB, TIB), (5000, -1), TIB, id="unlimited inodes"),
         pytest.param(1, (TIB, TIB), (5000, 0), TIB, id="only used inodes"),
+        # Linux rounds the bytes of an NFS server up to blocks of `wsize`, so that 2**64 - 1 becomes 0.
+        pytest.param(2**20, (0, 0), (2**64 - 1, 2**64 - 1), UNKNOWN_BYTES, id="NFS without limits"),
+        pytest.param(2**20, (2**43, 2**43 - 9), (0, 0), UNKNOWN_BYTES, id="NFS with 8 EiB"),
+        # SMB counts inodes only with its POSIX extensions, and Linux reports an unknown count as 0.
+        pytest.param(1024, (2**30, 2**29), (0, 0), TIB // 2, id="SMB"),
+        pytest.param(1024, (2**30, 2**29), (0, 9), TIB // 2, id="SMB with only free inodes"),
         pytest.param(1, (58 * TIB, 900 * GIB), (10**9, 10**6), 900 * GIB, id="large share"),
     ],
 )

@@ -24,6 +24,7 @@ from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
 from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
+from objstore.survey import attempt
 
 __all__ = ["MirrorFiles"]
 
@@ -55,11 +56,11 @@ class MirrorFiles:
     def is_full(self) -> bool:
         return self._replica.is_full
 
-    def successor(self) -> Path | None:
-        """Return a complete copy if the first file's drive hangs."""
-        idle = (path for path, replica in self._copies.items() if replica.is_idle)
-        is_stalled = monotonic() > self._writing_since_s + timeouts.current.mirror_stall_s
-        return next(idle, None) if is_stalled else None
+    def successor(self, avoided: Collection[Path]) -> Path | None:
+        """Return a complete copy if a write to the first file stalls. The drive judge's verdict, `avoided`, shortens the wait."""
+        idle = (path for path, one in self._copies.items() if one.is_idle and path not in avoided)
+        limit_s = 0.0 if self._path in avoided else timeouts.current.mirror_stall_s
+        return next(idle, None) if monotonic() > self._writing_since_s + limit_s else None
 
     def failed(self) -> list[Path]:
         files = {self._path: self._replica, **self._copies}
@@ -204,7 +205,7 @@ def _dump(reader: ControlReader) -> ControlDump:
 def _open(path: Path) -> ControlReplica:
     """Open a file that is about to be overwritten. A damaged one is replaced."""
     try:
-        return ControlReplica(str(path.parent), path)
+        return attempt(path, lambda: ControlReplica(str(path.parent), path), ControlReplica.close)
     except (apsw.CorruptError, apsw.NotADBError):
         for suffix in ("", "-wal", "-shm"):
             Path(f"{path}{suffix}").unlink(missing_ok=True)

@@ -51,7 +51,7 @@ UNCONFIRMED: Final = (
 )
 BEHIND: Final = (
     "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "
-    "them: check its connections to etcd and to the other nodes, and see `cluster status` on its peer port"
+    "them: check its drives and its connections to etcd and to the other nodes, and see `cluster status` on its peer port"
 )
 NO_LEASE: Final = (
     "this node cannot confirm its copy of buckets, users and keys with a majority of the nodes or with etcd, and serves no "
@@ -62,7 +62,7 @@ NO_MAJORITY: Final = (
 )
 LATE_MAJORITY: Final = (
     ". It is connected to a majority, which does not respond in time: check the CPU load of the nodes, and whether one is "
-    "paused or loses packets"
+    "paused, loses packets or has hung drives"
 )
 """One of these two follows `NO_LEASE` in the log and in the readiness check."""
 

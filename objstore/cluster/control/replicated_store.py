@@ -26,6 +26,7 @@ from typing import Final, Self
 import apsw
 import msgspec
 
+from objstore import timeouts
 from objstore.cluster.control.replica import MEMBERS_KEY, TERM_KEY, ControlReplica, ControlState
 from objstore.cluster.control.store import Change, Item, check_value
 from objstore.model.errors import (
@@ -35,6 +36,8 @@ from objstore.model.errors import (
     QuorumNotReached,
     StorageFull,
 )
+from objstore.sqlite.file import FullAtSyncError
+from objstore.survey import attempt
 
 __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
@@ -145,7 +148,7 @@ class ReplicatedControlStore:
     def was_full(self, name: str) -> bool:
         """Return whether the replica `name` ran out of disk space or its file is closed. If so, it needs a resync."""
         replica = self._replicas.get(name)
-        return replica is None or replica.is_full
+        return replica is None or replica.is_full or isinstance(replica.failure, FullAtSyncError)
 
     def lose(self, name: str) -> None:
         """Close a replica whose drive has gone offline. It stays a member, so the size of the quorum does not change."""
@@ -247,8 +250,9 @@ class ReplicatedControlStore:
 
     async def _catch_up(self, name: str) -> None:
         try:
-            await self._replicas[name].replace(self._state.items, self._state.changes)
-        except ObjstoreError:
+            async with asyncio.timeout(timeouts.current.hung_s):
+                await self._replicas[name].replace(self._state.items, self._state.changes)
+        except (ObjstoreError, TimeoutError):
             self.lose(name)
 
     async def _change_members(self, members: tuple[str, ...]) -> None:
@@ -366,8 +370,8 @@ class ReplicatedControlStore:
 
 def _open(name: str, path: Path) -> ControlReplica:
     try:
-        return ControlReplica(name, path)
-    except apsw.Error as error:
+        return attempt(path, lambda: ControlReplica(name, path), ControlReplica.close)
+    except (apsw.Error, TimeoutError) as error:
         raise DriveUnavailable(
             "a control store replica cannot be opened", drive=name, reason=str(error)
         ) from error

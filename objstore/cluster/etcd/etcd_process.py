@@ -9,13 +9,14 @@ import asyncio
 import os
 import ssl
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
 from objstore import machine
+from objstore.child import Child
 from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.maintenance import quota_bytes
@@ -72,9 +73,9 @@ def member_options(own: NodeAddress, data: Path) -> list[str]:
 @asynccontextmanager
 async def running_etcd(
     program: EtcdProgram, options: Sequence[str], credentials: MemberCredentials
-) -> AsyncIterator[asyncio.subprocess.Process]:
+) -> AsyncIterator[Child]:
     """Run etcd for the length of the block, which must call `read_log`."""
-    with _in_memory(credentials.authority, credentials.chain) as descriptors:
+    with _in_memory(credentials.authority, credentials.chain) as descriptors, ExitStack() as stack:
         trusted, proof = (f"/proc/self/fd/{number}" for number in descriptors)
         tls = (
             f"trusted-ca-file={trusted}",
@@ -83,9 +84,8 @@ async def running_etcd(
             "client-cert-auth=true",
         )
         secured = [f"--{prefix}{option}" for prefix in ("", "peer-") for option in tls]
-        process = await asyncio.create_subprocess_exec(
-            *program.command([*options, *secured, *program.version_options]),
-            stdin=asyncio.subprocess.DEVNULL,
+        process = Child(
+            program.command([*options, *secured, *program.version_options]),
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
             pass_fds=descriptors,
@@ -93,29 +93,29 @@ async def running_etcd(
             start_new_session=True,  # Ctrl-C must reach only the node, which stops etcd last
         )
         try:
+            stack.callback((await process.open_stderr()).close)
             yield process
         finally:
             await _stop(process)
 
 
-async def read_log(process: asyncio.subprocess.Process, diagnosis: ExitDiagnosis) -> None:
+async def read_log(process: Child, diagnosis: ExitDiagnosis) -> None:
     """Pass each line of etcd's stderr to the exit diagnosis, and return when etcd has exited."""
     rest = b""
-    while process.stderr is not None and (data := await process.stderr.read(65_536)):
+    while data := await process.stderr.read(65_536):
         *lines, rest = (rest[-65_536:] + data).split(b"\n")
         for line in lines:
             diagnosis.feed(line)
     await process.wait()
 
 
-async def _stop(process: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):
-        process.terminate()
-        try:
-            await asyncio.wait_for(asyncio.shield(process.wait()), STOP_TIMEOUT_S)
-        except TimeoutError:
-            process.kill()
-            await process.wait()
+async def _stop(process: Child) -> None:
+    """Not even SIGKILL ends a process while its drive hangs."""
+    for end in (process.terminate, process.kill):
+        with suppress(TimeoutError):
+            end()
+            await asyncio.wait_for(process.wait(), STOP_TIMEOUT_S)
+            return
 
 
 @contextmanager

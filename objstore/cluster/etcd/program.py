@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -92,14 +93,13 @@ async def find_program(
     if found is None:
         raise ControlStoreUnfit(_MISSING)
     try:
-        process = await asyncio.create_subprocess_exec(
-            found, "--version", env=child_environment(os.environ),
-            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
+        done = await asyncio.to_thread(  # See `objstore.child`.
+            subprocess.run, [found, "--version"], env=child_environment(os.environ), timeout=VERSION_TIMEOUT_S,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip
-        output, _ = await asyncio.wait_for(process.communicate(), VERSION_TIMEOUT_S)
-    except (OSError, TimeoutError) as error:
+    except (OSError, subprocess.TimeoutExpired) as error:
         raise ControlStoreUnfit("the etcd on PATH cannot be executed", endpoint=found) from error
-    version = re.search(rb"etcd Version: (\S+)", output)
+    version = re.search(rb"etcd Version: (\S+)", done.stdout)
     if version is None:
         raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)

@@ -57,6 +57,7 @@ from objstore.model.startup import StartupError
 from objstore.storage.layout import TRASH_NAME, read_identity
 from objstore.storage.publish import replace_file
 from objstore.storage.trash_lock import suspend_purge
+from objstore.survey import responding
 
 __all__ = ["create_backup"]
 
@@ -89,7 +90,7 @@ def _create(
     directories: Sequence[Path], to: Path, keep: int, verify_percent: int, progress: Progress
 ) -> Backup:
     layout = _standalone_layout(directories, to)
-    _refuse_within(to, directories)
+    _refuse_within(to, responding(directories))
     with backup_errors(to), ExitStack() as stack:
         sources = _sources(layout, directories)
         for directory in sources.drives.values():

@@ -3,7 +3,7 @@
 The mirror is read from one drive, and copied to up to four others. If that drive fails or hangs, a copy takes over. Without any
 drive the mirror continues in a temporary folder, so that the node still serves the data of other nodes.
 
-The member has its data on one drive. If that drive fails, the member starts without data on another one, and joins etcd again.
+The member has its data on one drive. If that fails or hangs, the member starts without data on another one, and joins etcd again.
 It returns to the old data if that comes back first, because etcd may need it for a quorum.
 
 A node learns only from etcd that a drive is an outdated copy, and needs etcd to bring that drive back into service. So the
@@ -37,6 +37,7 @@ from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.limits import MIB
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
+from objstore.survey import attempt
 from objstore.tasks import TaskScope, until_tick, wait_for_event
 
 __all__ = ["MIRROR_COPIES", "ControlDirectory", "Member", "control_task", "mirror_file"]
@@ -113,6 +114,7 @@ class ControlDirectory:
         """The directories of the drives in service, by drive ID. None until the node has opened them."""
         self._mounted: Sequence[Path] = ()
         """Until then, the directories in which its drives were last found."""
+        self._listed: Sequence[DataDirectory] = ()
         self._outdated: list[Path] = []
         """The directory of the member, while that is offline as an outdated copy."""
         self._resting: dict[Path, float] = {}
@@ -156,6 +158,7 @@ class ControlDirectory:
     async def open(self, directories: Sequence[DataDirectory]) -> None:
         """Begin to use the drives that are in service."""
         self._drives = {one.drive_id: one.directory for one in directories if one.drive}
+        self._listed = directories
         outdated = [one.directory for one in directories if one.cause == OUTDATED]
         self._outdated = [directory for directory in outdated if directory == self._member_at]
         await self._place()
@@ -240,7 +243,13 @@ class ControlDirectory:
             if (drives := await self._working_drives()) or self._drives is not None:
                 await self._place_member(drives)
             self._start_member()
-            await self._place_mirror([*(self._drives or {}).values()])
+            await self._place_mirror(self._responding())
+
+    def _responding(self) -> Sequence[Path]:
+        """Return the drives in service, without those that the drive judge has found hung, unless all are."""
+        drives = [*(self._drives or {}).values()]
+        hung = {one.directory for one in self._listed if one.drive and one.drive.is_hung}
+        return [directory for directory in drives if directory not in hung] or drives
 
     async def _working_drives(self) -> Sequence[Path]:
         """A node opens its drives only when etcd works, and etcd may need one that was mounted after the start."""
@@ -249,7 +258,7 @@ class ControlDirectory:
             return self._mounted
         if self.is_open or (self._drives and not (self._member and self._member.is_serving)):
             self._outdated = []
-        return [*self._drives.values(), *self._outdated]
+        return [*self._responding(), *self._outdated]
 
     def _start_member(self) -> None:
         if self._member and (folder := self.member_folder) and monotonic() >= self._join_at_s:
@@ -306,9 +315,14 @@ class ControlDirectory:
             )
         else:
             must_move = True
+        avoided = {
+            one.directory / FOLDER / CONTROL_FILE_NAME
+            for one in self._listed
+            if one.drive and (one.drive.is_slow or one.drive.is_suspended)
+        }
         if must_move:
             await self._move_mirror(next(iter(usable), None))
-        elif self._mirror_at is not None and (successor := self.control.files.successor()):
+        elif self._mirror_at is not None and (successor := self.control.files.successor(avoided)):
             self._resting[self._mirror_at] = now_s + REST_S
             await self._move_mirror(successor.parents[1])
         copies = [d for d in usable if d != self._mirror_at and d not in self._resting]
@@ -357,7 +371,7 @@ class ControlDirectory:
 def _mirror_on_drive(directory: Path) -> Path:
     """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
     (directory / IDENTITY_NAME).stat()
-    return mirror_file(directory)
+    return attempt(directory, partial(mirror_file, directory))
 
 
 def _make_member_folder(directory: Path) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
+from objstore import machine
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.etcd.client import EtcdClient
@@ -235,6 +236,7 @@ class EtcdNode:
     async def kill(self) -> None:
         self._is_stopped = True
         if self._member is not None and self._member.pid:
+            machine.release_ports(self._member.pid)
             with suppress(ProcessLookupError):
                 os.kill(self._member.pid, signal.SIGKILL)
         await self.process.end()

@@ -15,7 +15,6 @@ from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
 from objstore.storage.layout import read_identity
 from objstore.storage.node_mark import read_node
-from objstore.survey import hangs
 
 __all__ = ["ETCD_FOLDER", "ControlLocation", "has_member", "locate_control"]
 
@@ -76,8 +75,6 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
 
 def _owner(directory: Path) -> str | None:
     """Return the node mark of a drive, None for a directory without a drive, and "?" for one that cannot be written."""
-    if hangs(directory):
-        return "?"
     try:
         if (identity := read_identity(directory, is_shared=True)) is None:
             return None

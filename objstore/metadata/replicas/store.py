@@ -227,6 +227,11 @@ class ReplicaStore:
         self.copies.close()
         self.reader.close()
 
+    def discard(self) -> None:
+        """Close a store that was never started."""
+        self.reader.close()
+        self._close_file()
+
     def abandon(self, cause: Exception) -> None:
         """Take this replica store out of service immediately, because its drive is missing or cannot be trusted."""
         if self._failure is None:

@@ -19,6 +19,7 @@ import apsw
 from objstore.consensus import ReplicaId
 from objstore.model.errors import Corrupt, CorruptRecord, UnknownFormat
 from objstore.model.names import PartitionId
+from objstore.sqlite.file import FullAtSyncError
 
 __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
@@ -36,7 +37,7 @@ def is_damage(fault: Exception) -> bool:
 
 def is_failure(fault: Exception) -> bool:
     """Return whether an error means that the catalog's filesystem has failed."""
-    return isinstance(fault, _FAILURE)
+    return isinstance(fault, _FAILURE) and not isinstance(fault, FullAtSyncError)
 
 
 def is_unreadable(fault: Exception) -> bool:

@@ -28,6 +28,7 @@ from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.writes_in_flight import WritesInFlight
+from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
@@ -157,7 +158,7 @@ class Backend(Stores, ABC):
 
 
 def in_service(directories: DataDirectories) -> list[Path]:
-    return [site.directory for site in directories.listed if site.drive is not None]
+    return responding(site.directory for site in directories.listed if site.drive is not None)
 
 
 def with_inline_limit(settings: Settings, default_bytes: int) -> Settings:

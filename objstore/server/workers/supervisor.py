@@ -14,7 +14,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from itertools import count
 from time import monotonic
@@ -22,6 +22,7 @@ from typing import Final
 
 import structlog
 
+from objstore.child import Child
 from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.observability.metrics import Metrics
@@ -79,7 +80,7 @@ class WorkerSupervisor:
         """The installed program, if it differs from the running one and keeps the worker from being started."""
         self._setup = setup
         self._stopping = asyncio.Event()
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: Child | None = None
         self._connection: FramedConnection | None = None
         """Set once the current process serves."""
         self._has_exited = False
@@ -127,9 +128,8 @@ class WorkerSupervisor:
             self.kill()
 
     def kill(self) -> None:
-        if self._process is not None and self._process.returncode is None:
-            with suppress(ProcessLookupError):
-                self._process.kill()
+        if self._process is not None:
+            self._process.kill()
 
     async def exited(self) -> None:
         if self._process is not None:
@@ -155,14 +155,13 @@ class WorkerSupervisor:
                 channel = stack.enter_context(closing(ChannelSender()))
                 ours, theirs = map(stack.enter_context, socket.socketpair())
                 descriptors = (theirs.fileno(), setup.page.descriptor, *channel.descriptors)
-                self._process = process = await asyncio.create_subprocess_exec(
+                command = (
                     sys.executable,
                     "-P",  # A file in the working directory must not shadow a module.
                     *("-m", PROGRAM, setup.cluster_id, name),
                     *map(str, (os.getpid(), *descriptors)),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    pass_fds=descriptors,
                 )
+                self._process = process = Child(command, pass_fds=descriptors)
             except OSError as error:
                 return str(error)
             theirs.close()

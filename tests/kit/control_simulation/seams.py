@@ -13,6 +13,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
 
+from objstore import machine
 from objstore.cluster.etcd import etcd_process, exit_diagnosis, program
 from objstore.cluster.peers import bulk_pool, credentials, dial, listener
 from objstore.machine import ThreadPool
@@ -80,6 +81,7 @@ class Seams:
             ),
             HttpConnection: SimpleNamespace(open=partial(etcd_api.connect, etcd)),
             os.kill: etcd.kill,
+            machine.release_ports: lambda _pid: None,
         }
         self._shipped = self._shipped or [
             *models

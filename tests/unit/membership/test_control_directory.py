@@ -7,6 +7,7 @@ import random
 import shutil
 import threading
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import apsw
 import pytest
@@ -78,7 +79,17 @@ async def node_on(drives, etcd, member, cause="", *, is_starting=False):
         await home.put(CLUSTER_KEY, b"c")
         if not is_starting:
             await home.open(
-                [DataDirectory(at, at.name, drive=not cause, cause=cause) for at in drives]
+                [
+                    DataDirectory(
+                        at,
+                        at.name,
+                        drive=None
+                        if cause
+                        else SimpleNamespace(is_hung=False, is_slow=False, is_suspended=False),
+                        cause=cause,
+                    )
+                    for at in drives
+                ]
             )
         yield home
 
@@ -181,6 +192,37 @@ def test_nothing_is_written_to_a_mount_point_before_the_monitor_notices_it(tmp_p
 
     asyncio.run(scenario())
     assert [[*directory.iterdir()] for directory in drives] == [[], []]
+
+
+def test_the_member_leaves_a_hung_drive_and_returns_if_it_has_not_joined(tmp_path):
+    drives, member = [drive(tmp_path, name) for name in "ab"], Member()
+    give_member_data(drives[0])
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), member) as home:
+            for is_hung in (True, False):
+                home._listed[0].drive.is_hung = is_hung
+                await home._place()
+                assert member.is_on(drives[is_hung])
+
+    asyncio.run(scenario())
+
+
+def test_the_mirror_leaves_a_slow_drive_without_its_own_timeout(tmp_path, set_timeouts):
+    set_timeouts(mirror_stall_s=20.0)
+    drives, released = [drive(tmp_path, name) for name in "ab"], threading.Event()
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None) as home:
+            home.control.files._replica._thread.submit(released.wait)
+            home._listed[0].drive.is_slow = True
+            try:
+                await home.put("buckets/a", b"1")
+                assert mirror_in(drives[1]) > mirror_in(drives[0])
+            finally:
+                released.set()
+
+    asyncio.run(scenario())
 
 
 def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, set_timeouts):

@@ -17,6 +17,7 @@ from objstore import machine
 from objstore.free_space import Space
 from objstore.model.errors import InvariantError, UnknownFormat
 from objstore.sqlite.file import (
+    FullAtSyncError,
     FullErrorTranslator,
     check_library,
     close_writer,
@@ -189,7 +190,8 @@ def test_quota_error_is_reported_as_a_full_drive_unless_it_comes_from_fsync():
     """After a failed sync, only recovery can determine what was written."""
     assert translated(apsw.IOError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
     assert translated(apsw.CantOpenError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
-    assert translated(apsw.IOError("s"), apsw.SQLITE_IOERR_FSYNC, errno.EDQUOT) is apsw.IOError
+    assert translated(apsw.IOError("s"), apsw.SQLITE_IOERR_FSYNC, errno.EDQUOT) is FullAtSyncError
+    assert translated(apsw.IOError("s"), apsw.SQLITE_IOERR_FSYNC, errno.EIO) is apsw.IOError
 
 
 def translated(error, extended=0, system_errno=0):

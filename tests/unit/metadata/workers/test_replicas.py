@@ -15,6 +15,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.replicas.transaction import Transaction
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import WorkerReplicas
@@ -200,7 +201,14 @@ def _second_writer(monkeypatch):
             connection.set_busy_timeout(20_000)
             writers.append(connection.filename)
 
+    def begin_with_lock(self, *, begin=Transaction.begin, **options):
+        """A deferred transaction that has read does not wait for the lock, whatever the timeout."""
+        begin(self, **options)
+        if self._connection.in_transaction:
+            self._connection.execute("ROLLBACK; BEGIN IMMEDIATE")
+
     monkeypatch.setattr(file, "_set", with_timeout)
+    monkeypatch.setattr(Transaction, "begin", begin_with_lock)
     yield
     assert len(set(writers)) >= 3
 
@@ -261,6 +269,7 @@ def test_row_damaged_on_all_replicas_is_reported_as_corrupt(tmp_path) -> None:
 async def applied(path):
     """Wait until a follower has the row."""
     connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)
+    connection.set_busy_timeout(20_000)
     async with asyncio.timeout(600):
         while connection.execute("SELECT 1 FROM objects").get is None:  # noqa: ASYNC110 - another thread applies
             await asyncio.sleep(0.01)
