@@ -9,7 +9,7 @@ Linux are made only in this module. `LACKING`, set at process start, lists what 
     memfd_create       the page shared with workers is an unnamed temporary file
     posix_fallocate    a full drive is detected during the write
     fallocate          files keep the blocks of deleted content and reuse them for later writes
-    O_TMPFILE, /proc   a new shard has a name under `tmp/` until it is complete
+    O_TMPFILE, /proc   a repaired shard has a name under `tmp/` until it is complete
     O_DIRECT           bodies are written through the page cache
     large pages        ordinary pages
     SIOCOUTQ           a slow download shows progress only when its socket becomes writable

@@ -65,6 +65,8 @@ class Shards(OfDrive, frozen=True):
     """A request to write shards. Their payloads are concatenated in the order of the headers."""
 
     headers: tuple[ShardHeader, ...]
+    are_fresh: bool = False
+    """See `NewShard.is_fresh`. Release 0.4.0 ignores this field."""
 
 
 class Links(OfDrive, frozen=True):

@@ -68,7 +68,7 @@ class DriveService:
         shards, end = [], 0
         for header in request.headers:
             start, end = end, end + header.payload_bytes
-            shards.append(NewShard(header, payload[start:end]))
+            shards.append(NewShard(header, payload[start:end], request.are_fresh))
         await self._drive(request.drive).write(shards)
         return None, ()
 

@@ -286,6 +286,8 @@ def _make_shards(extent: Extent, block: int, data: Buffer, remote: set[int]) -> 
     payloads = encode(scheme, data, BUFFERS.take, remote)
     checksum = xxhash.xxh3_64_digest(data) if scheme.k > 1 else bytes(8)
     return [
-        NewShard(ShardHeader(shard_id, scheme, len(data), len(payload), checksum), payload)
+        NewShard(
+            ShardHeader(shard_id, scheme, len(data), len(payload), checksum), payload, is_fresh=True
+        )
         for shard_id, payload in zip(shard_ids(extent, block), payloads, strict=True)
     ]

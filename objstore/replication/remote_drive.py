@@ -53,7 +53,8 @@ class RemoteDrive:
         return (await self._call(calls.USAGE, calls.OfDrive(self.drive_id), size_bytes=0))[0]
 
     async def write(self, shards: Sequence[NewShard]) -> None:
-        request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
+        headers = tuple(shard.header for shard in shards)
+        request = calls.Shards(self.drive_id, headers, all(shard.is_fresh for shard in shards))
         payload = [shard.payload for shard in shards]
         await self._call(calls.WRITE, request, payload, size_bytes=sum(map(len, payload)))
 

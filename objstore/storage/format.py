@@ -126,6 +126,8 @@ class NewShard(msgspec.Struct, frozen=True):
 
     header: ShardHeader
     payload: Buffer
+    is_fresh: bool = False
+    """Whether no record refers to this name yet. A crash may then leave a partial file under it, which saves a journal commit."""
 
 
 class ShardPrefix(msgspec.Struct, frozen=True):

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import errno
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -11,7 +15,7 @@ from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
 from objstore.storage.layout import TMP_NAME
 from objstore.storage.publish import give_name
-from objstore.storage.system import System
+from objstore.storage.system import NO_LINKS, System
 
 __all__ = ["NO_DIRECT_IO", "NewFiles"]
 
@@ -27,26 +31,66 @@ Direct I/O would need a second request for that page, which costs a seek on a ha
 class NewFiles:
     """The new files of one drive. It remembers which features the filesystem lacks."""
 
-    def __init__(self, directory: Path, system: System) -> None:
+    def __init__(self, directory: Path, system: System, sync: Callable[[int], None]) -> None:
         self._root = directory
         self._system = system
-        self.uses_unnamed_files = True
+        self._sync = sync
+        self._uses_unnamed_files = True
         self._writes_directly = True
 
-    def open(self, parent: Path, path: Path) -> tuple[Path | None, int]:
+    def create(self, path: Path, prefix: bytes, payload: Buffer) -> None:
+        """Write and sync a file under its final name, which one journal commit covers. Raises `FileExistsError` at once."""
+        fd = self._system.open_named(path)
+        try:
+            self._fill(fd, prefix, payload)
+            self._sync(fd)
+        except Exception:
+            with suppress(OSError):
+                # If this write was slow, a repair may have replaced the partial file.
+                if os.path.samestat(os.fstat(fd), path.stat()):
+                    self._system.unlink(path)
+            raise
+        finally:
+            self._system.close(fd)
+
+    def publish(
+        self,
+        path: Path,
+        prefix: bytes,
+        payload: Buffer,
+        name: Callable[[Callable[[Path], None]], bool],
+    ) -> bool:
+        """Write and sync a file without a name. Then pass `name` the function that links it, and return the result."""
+        temporary, fd = self._open(path.parent, path)
+        try:
+            self._fill(fd, prefix, payload)
+            self._sync(fd)
+            return name(partial(self._link, fd, temporary))
+        except OSError as error:
+            if temporary is not None or error.errno not in NO_LINKS:
+                raise
+            self._uses_unnamed_files = False
+            return self.publish(path, prefix, payload, name)
+        finally:
+            self._system.close(fd)
+            if temporary is not None:
+                with suppress(FileNotFoundError):  # It was renamed.
+                    self._system.unlink(temporary)
+
+    def _open(self, parent: Path, path: Path) -> tuple[Path | None, int]:
         """Create the file that will become `path`. Return its temporary path, if it has one, and its descriptor."""
-        if self.uses_unnamed_files:
+        if self._uses_unnamed_files:
             try:
                 return None, self._system.open_unnamed(parent)
             except OSError as error:
                 if error.errno not in _NO_UNNAMED_FILES or not parent.is_dir():
                     raise
-                self.uses_unnamed_files = False
+                self._uses_unnamed_files = False
         temporary = self._root / TMP_NAME / path.name
         temporary.unlink(missing_ok=True)
         return temporary, self._system.open_named(temporary)
 
-    def fill(self, fd: int, prefix: bytes, payload: Buffer) -> None:
+    def _fill(self, fd: int, prefix: bytes, payload: Buffer) -> None:
         """Write a shard file's contents, with direct I/O if the buffer is aligned and the filesystem supports it.
 
         Direct I/O is preferred because copying a large payload into the page cache costs more than the rest of the write.
@@ -74,7 +118,7 @@ class NewFiles:
         self._system.write_at(fd, payload[whole:], len(prefix) + whole)
         self._system.write_direct(fd, (head, payload[:whole]))
 
-    def link(self, fd: int, temporary: Path | None, path: Path) -> None:
+    def _link(self, fd: int, temporary: Path | None, path: Path) -> None:
         if temporary is None:
             self._system.link_unnamed(fd, path)
         else:

@@ -5,7 +5,7 @@ thread, where `ShardDirectory` does the work. A hung drive can be suspended: wai
 `DriveUnavailable` until the hung call returns.
 
 A lock on the identity file prevents two nodes from serving one directory. Other processes of the node that holds the lock
-`join` the drive. They need no coordination, because shards are immutable and are published atomically under unique names.
+`join` the drive. They need no coordination, because shards are immutable and have unique names.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Blocking shard I/O in a data directory, which runs on the threads of a drive.
 
-A write first checks the drive's identity file and free space. For each shard, it creates an unnamed file (`O_TMPFILE`), writes
-and syncs it, and links it under its name. Finally it syncs each changed directory. After a crash at any point, each name holds a
-whole shard or does not exist, and unnamed files disappear by themselves. On an error, the call removes the names that it created.
+A write first checks the drive's identity file and free space. It then writes and syncs each shard, and finally syncs each changed
+directory. On an error, it removes the names that it created.
 
-If the drive already has an intact file with the shard's origin (`origins`), a write links that file instead of creating one.
+The shard of an upload is written under its final name. A crash can leave it partial, but then no record refers to it. Any other
+shard is written as an unnamed file and linked when it is complete, or shares an intact file of the same origin (`origins`).
 
 After a failed sync, all further operations fail until the drive is opened again, unless a file's sync only ran out of space. The
 kernel may have dropped the dirty pages and report success for the next sync, so nothing written since the last good sync can be
@@ -40,7 +40,6 @@ from objstore.model.errors import (
     ObjstoreError,
     ShardMissing,
     StorageFull,
-    UnknownFormat,
 )
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
@@ -70,6 +69,7 @@ from objstore.storage.open_shards import (
     GENERATION_MAX,
     OpenShard,
     OpenShards,
+    read_once,
     read_prefix,
 )
 from objstore.storage.publish import sync_directory
@@ -111,7 +111,7 @@ class ShardDirectory:
         self._identity_path = directory / IDENTITY_NAME
         self._shards = directory / SHARDS_NAME
         self._identity_stamp = _stamp(self._identity_path)
-        self._new_files = NewFiles(directory, system)
+        self._new_files = NewFiles(directory, system, self._sync)
         self._direct = DirectReads()
         self._completing = Lock()
         self._history = ReadHistory()
@@ -313,7 +313,8 @@ class ShardDirectory:
         try:
             return read_prefix(fd, shard_id).header.named(shard_id)
         except (OSError, Corrupt) as error:
-            raise self._damaged(shard_id, error) from error
+            # The sweep also calls this for the partial files of interrupted uploads, which are no fault of the drive.
+            raise self._damaged(shard_id, error, counts=isinstance(error, OSError)) from error
         finally:
             os.close(fd)
 
@@ -402,6 +403,10 @@ class ShardDirectory:
         """
         prefix, shard_id = encode_prefix(shard), shard.header.shard_id
         path = parent / shard_id.name
+        if shard.is_fresh and shard_id.origin is shard_id:
+            with suppress(FileExistsError):
+                self._new_files.create(path, prefix, shard.payload)
+                return path
         with self._origins.exclusive(shard_id):
             for source in self._origins.siblings(shard_id):
                 with suppress(
@@ -411,7 +416,8 @@ class ShardDirectory:
                     is_new = self._name(partial(self._system.link, source), shard, path)
                     break
             else:
-                source, is_new = None, self._create(shard, prefix, path)
+                name = partial(self._name, shard=shard, path=path)
+                source, is_new = None, self._new_files.publish(path, prefix, shard.payload, name)
             self._origins.remember(shard_id, source)
         return path if is_new else None
 
@@ -421,24 +427,7 @@ class ShardDirectory:
             if file.read(PREFIX_BYTES) != prefix:
                 raise CorruptShard("a shard differs from another of its origin", shard=path.name)
             self._direct.verify(file.fileno(), shard_id)
-
-    def _create(self, shard: NewShard, prefix: bytes, path: Path) -> bool:
-        """Write and sync a new file, and return the result of `_name`."""
-        temporary, fd = self._new_files.open(path.parent, path)
-        try:
-            self._new_files.fill(fd, prefix, shard.payload)
-            self._sync(fd)
-            return self._name(partial(self._new_files.link, fd, temporary), shard, path)
-        except OSError as error:
-            if temporary is not None or error.errno not in NO_LINKS:
-                raise
-            self._new_files.uses_unnamed_files = False
-            return self._create(shard, prefix, path)
-        finally:
-            self._system.close(fd)
-            if temporary is not None:
-                with suppress(FileNotFoundError):  # It was renamed.
-                    self._system.unlink(temporary)
+            self._sync(file.fileno())  # Its upload may have been interrupted before the sync.
 
     def _name(self, link: Callable[[Path], None], shard: NewShard, path: Path) -> bool:
         """Link a shard file under its final name. Return False if an identical shard already has that name.
@@ -461,20 +450,20 @@ class ShardDirectory:
         Raises `CorruptShard` if the stored shard is intact but has a different payload.
         """
         shard_id = shard.header.shard_id
-        try:
-            self.verify(shard_id)
-            held = self.read(shard_id, start=0, length=len(shard.payload))
-        except UnknownFormat:
-            raise
-        except Corrupt:
-            return False
-        if memoryview(held) != memoryview(shard.payload):
+        with self._path(shard_id).open("rb", buffering=0) as file:
+            try:
+                size = self._direct.verify(file.fileno(), shard_id).payload_bytes
+                held = read_once(file.fileno(), shard_id, 0, size)
+            except (OSError, CorruptShard):
+                return False
+            self._sync(file.fileno())
+        if held != memoryview(shard.payload):
             raise CorruptShard(
                 "a different shard with this name already exists",
                 drive=self._drive_id,
                 shard=shard_id.name,
             )
-        # The earlier write may have been interrupted before its directory sync.
+        # The earlier write may have been interrupted before its syncs.
         self._sync_directory(self._directory(shard_id))
         return True
 
@@ -550,13 +539,15 @@ class ShardDirectory:
             self._open_shards.evict_all()
             return os.open(path, flags)
 
-    def _damaged(self, shard_id: ShardId, error: OSError | Corrupt) -> ObjstoreError:
+    def _damaged(
+        self, shard_id: ShardId, error: OSError | Corrupt, *, counts: bool = True
+    ) -> ObjstoreError:
         """Return the error for a failed shard read: `DriveUnavailable` if the whole drive failed, else a corruption error."""
         try:
             self.check_in_service()
         except DriveUnavailable as unavailable:
             return unavailable
-        self._errors_count += 1
+        self._errors_count += counts
         if isinstance(error, OSError):
             reason = error.strerror or str(error)
             return CorruptShard(

@@ -18,6 +18,7 @@ import shutil
 
 import pytest
 
+from objstore.storage.format import parse_name
 from objstore.storage.layout import read_identity
 from objstore.storage.store_mark import read_mark, write_mark
 from objstore.testing.raw_client import RawCall, RawClient
@@ -276,6 +277,7 @@ def sweep_ended_s(server):
 def damage(store, rng):
     """Spoil a shard that others can replace, and that readers find; return what its file holds now."""
     shards = sorted(store.glob("*/shards/*/*-0-*-*"))  # not of a part: its upload may still be open
+    shards = [path for path in shards if path.stat().st_size]  # An upload can leave an empty file.
     if len(list(store.iterdir())) == 1 or not shards:
         return {}
     path = rng.choice(shards)
@@ -326,6 +328,15 @@ def put_image(image, store):
     return paths
 
 
+def partial_shard_moments(events):
+    """Return the moments at which the shard of an upload has its final name, but is not synced yet."""
+    return [
+        number
+        for number, event in enumerate(events)
+        if event.kind == "b" and parse_name(event.path.rpartition("/")[2])
+    ]
+
+
 def cut_power(base, session, disk, look):
     """Open a store on images of some moments of a recording, and go on with one of them; yield what was wrong."""
     rng, store = session.rng, base / "store"
@@ -339,6 +350,7 @@ def cut_power(base, session, disk, look):
         ]
         kinds = [*lasting_points(events).values(), *during * 3]
         moments = sorted(map(rng.choice, rng.sample(kinds, len(kinds) // MOMENT_STRIDE)))
+        moments = sorted([*moments, *rng.sample(partial_shard_moments(events), 2)])
     last = rng.choice(moments)
     at = 0
     known = {}

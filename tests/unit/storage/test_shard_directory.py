@@ -6,9 +6,11 @@ import errno
 import os
 import resource
 import shutil
+from contextlib import suppress
 from functools import cache
 
 import pytest
+from msgspec.structs import replace
 
 from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing, StorageFull
 from objstore.model.instant import Instant
@@ -139,6 +141,7 @@ def serve(formatted):
     for path in [
         *formatted.glob("shards/*/*"),
         *formatted.glob("tmp/*"),
+        *formatted.glob("quarantine/*"),
     ]:
         path.unlink()
     shutil.rmtree(formatted / "trash")
@@ -153,6 +156,52 @@ def test_write_syncs_the_file_before_the_link_and_the_directory_after(serve, mak
     system = Scripted()
     serve(system).write([make_shard()])
     assert system.calls == ["open_unnamed", "allocate", "write", "sync", "link_unnamed", "sync"]
+
+
+def test_upload_writes_its_shard_under_the_final_name(serve, make_shard):
+    system = Scripted()
+    serve(system).write([replace(make_shard(), is_fresh=True)])
+    assert system.calls == ["open_named", "allocate", "write", "sync", "sync"]
+
+
+@pytest.mark.parametrize("is_fresh", [True, False], ids=["retry", "repair"])
+@pytest.mark.parametrize("is_direct", [True, False], ids=["direct", "cached"])
+@pytest.mark.parametrize("fail_at", range(2, 6))
+def test_file_of_an_interrupted_upload_is_replaced_or_synced_by_the_next_write(
+    formatted, serve, make_shard, aligned, fail_at, is_direct, is_fresh
+):
+    shard = make_shard(aligned(300_000) if is_direct else b"x" * 5000)
+    with pytest.raises(Power):
+        serve(Scripted(fail_at=fail_at)).write([replace(shard, is_fresh=True)])
+    (path,) = formatted.glob("shards/*/*")
+    drive = serve(system := Scripted())
+    with suppress(CorruptShard):
+        drive.stat(shard.header.shard_id)  # as the sweep does
+    drive.write([replace(shard, is_fresh=is_fresh)])
+    assert drive.verify(shard.header.shard_id) == shard.header
+    assert {path.stat().st_ino, path.parent.stat().st_ino} <= system.synced
+    assert drive.usage().errors_count == 0
+
+
+@pytest.mark.parametrize("call", ["open_named", "allocate", "write", "sync"])
+def test_upload_on_full_disk_leaves_no_file(formatted, serve, make_shard, call):
+    system = Scripted(fail_call=call, error=OSError(errno.ENOSPC, "full"))
+    with pytest.raises(StorageFull):
+        serve(system).write([replace(make_shard(), is_fresh=True)])
+    assert files(formatted) == []
+
+
+def test_slow_upload_that_fails_keeps_the_shard_that_a_repair_wrote_meanwhile(serve, make_shard):
+    shard = make_shard()
+
+    class Overtaken(System):
+        def write(self, _fd, _buffers):
+            serve().write([shard])
+            raise OSError(errno.EIO, "medium error")
+
+    with pytest.raises(DriveUnavailable):
+        serve(Overtaken()).write([replace(shard, is_fresh=True)])
+    assert serve().verify(shard.header.shard_id) == shard.header
 
 
 @cache
