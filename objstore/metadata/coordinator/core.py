@@ -26,7 +26,7 @@ from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders, n
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.plan import matches_target
-from objstore.metadata.replicas.stripe_balance import stripe_swaps
+from objstore.metadata.replicas.stripe_balance import gathering_moves, stripe_swaps
 from objstore.model.names import NodeId, PartitionId
 
 __all__ = ["Coordinator", "NodeReport"]
@@ -51,6 +51,8 @@ TAKEOVER_S_MAX: Final = 24.0
 
 The doubling lets a leader on a slow drive succeed eventually.
 """
+PREFER_AGAIN_S: Final = 300.0
+"""How long a partition stays away from a preferred leader that resigned or failed to take over, as a damaged replica does."""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
@@ -114,6 +116,8 @@ class Coordinator:
         self._balance = LeaderBalance()
         self._moves: dict[PartitionId, ReplicaId] = {}
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
+        self._tried_at: dict[PartitionId, float] = {}
+        """For the partitions that do not have their preferred leader, when it last had its chance."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         self._settled: object = None
         """The inputs of the last leader assignment round. A round with the same inputs is skipped.
@@ -167,7 +171,8 @@ class Coordinator:
         }
         if not self._has_enough_reports(fresh, now):
             return {}
-        inputs = fresh.keys(), dict(assignments), self._balance.fit(now)
+        self._tried_at = {p: at for p, at in self._tried_at.items() if now < at + PREFER_AGAIN_S}
+        inputs = fresh.keys(), dict(assignments), self._balance.fit(now), set(self._tried_at)
         if inputs == self._settled:
             return {}
         plans_transfers = self._balance.is_due(now)
@@ -198,9 +203,14 @@ class Coordinator:
             serving=serving,
             eligible=lambda partition, _voters: eligible[partition],
         )
+        preferred = self._preferred_among(eligible)
         if missing := missing_leaders(
-            picture, is_late=lambda p: self._is_late(p, assignments[p], now)
+            replace(picture, wanted={**picture.wanted, **preferred}),
+            is_late=lambda p: self._is_late(p, assignments[p], now),
         ):
+            self._tried_at |= {
+                p: now for p in missing if picture.leader_of(p) in preferred.get(p, ())
+            }
             return missing
         healthy = candidates.healthy()
         self._balance.observe(healthy, now)
@@ -226,8 +236,10 @@ class Coordinator:
         """Return the planned leadership transfers of the partitions that a node leads. Each transfer is returned only once."""
         homes = self.layout.homes
         of_node = {p: to for p, to in self._moves.items() if homes.get(leader_of(p)) == node}
-        for partition in of_node:
+        for partition, target in of_node.items():
             del self._moves[partition]
+            if target in self.layout.preferred.get(partition, ()):
+                self._tried_at[partition] = self._decided_at
         return of_node
 
     # --- nodes
@@ -293,6 +305,8 @@ class Coordinator:
             if partition in serving:
                 self._unserved_since.pop(partition, None)
                 self._takeover_s.pop(partition, None)
+                if assignments[partition].leader in self.layout.preferred.get(partition, ()):
+                    self._tried_at.pop(partition, None)
             else:
                 self._unserved_since.setdefault(partition, now)
 
@@ -327,7 +341,7 @@ class Coordinator:
         return {p: to for p, to in moves.items() if candidates.can_lead(to, p)}
 
     def _plan_transfers(self, picture: ReplicaView, now: float) -> None:
-        """Plan leadership transfers that even out the number of leaders per drive."""
+        """Plan leadership transfers to preferred leaders, and those that even out the number of leaders per drive."""
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
             voters = {
@@ -337,9 +351,24 @@ class Coordinator:
                 else []
                 for partition, members in self._members.items()
             }
-            self._moves = self._balance.moves(leaders, voters, now) or stripe_swaps(
-                leaders, voters, self._balance.fit(now), self.layout.homes
-            )
+            fit = self._balance.fit(now)
+            preferred = self._preferred_among({p: fit.intersection(voters[p]) for p in voters})
+            leveling = self._balance.moves(leaders, voters | preferred, now)
+            if self.layout.preferred:
+                due = {p: each for p, each in preferred.items() if p not in self._tried_at}
+                self._moves = gathering_moves(leaders, due) or leveling
+            else:
+                self._moves = leveling or stripe_swaps(leaders, voters, fit, self.layout.homes)
+
+    def _preferred_among(
+        self, able: Mapping[PartitionId, Collection[ReplicaId]]
+    ) -> dict[PartitionId, list[ReplicaId]]:
+        """Return the preferred leaders that are able to lead, for the partitions that have any."""
+        return {
+            partition: found
+            for partition, replicas in self.layout.preferred.items()
+            if (found := [one for one in replicas if one in able.get(partition, ())])
+        }
 
 
 class _Candidates:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Self
 
 from objstore.consensus import ReplicaId
+from objstore.metadata.replicas.stripe_balance import preferred_leaders
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring, count_domains
 
@@ -30,6 +31,8 @@ class Layout:
     homes: Mapping[ReplicaId, NodeId]
     """The node that holds each replica. Replicas of older rings are included, because they vote until replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
+    preferred: Mapping[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
+    """In a small cluster, the replicas that should lead each partition while they are healthy."""
 
     @classmethod
     def of(cls, ring: Ring, homes: Mapping[ReplicaId, NodeId], removed: Collection[NodeId]) -> Self:
@@ -41,6 +44,7 @@ class Layout:
                 partition: tuple(sorted(map(ReplicaId, ring.homes(partition))))
                 for partition in map(PartitionId, range(ring.partitions_count))
             },
+            preferred_leaders(ring),
         )
 
 

@@ -17,6 +17,7 @@ from typing import Final, TypeAlias
 import msgspec
 from xxhash import xxh3_64_intdigest
 
+from objstore.cluster.ring_stripes import STRIPES
 from objstore.consensus import Message, ReplicaId
 from objstore.consensus.messages import AppendRequest, entries_size
 from objstore.metadata.nodes.background_calls import BackgroundCalls
@@ -97,9 +98,10 @@ class NodeTransport(LocalTransport):
     def first_followers(
         self, leader: ReplicaId, partition: PartitionId, voters: Sequence[ReplicaId]
     ) -> Sequence[ReplicaId]:
-        """Prefer this node, then the nodes with the most voters. Among equal nodes, the partitions take turns."""
+        """Prefer this node, then the nodes with the most voters. Among equal nodes, the stripes take turns."""
         by_node: dict[RemoteNode | None, list[ReplicaId]] = {}
-        for voter in sorted(voters, key=lambda voter: xxh3_64_intdigest(voter.encode(), partition)):
+        stripe = partition % STRIPES
+        for voter in sorted(voters, key=lambda voter: xxh3_64_intdigest(voter.encode(), stripe)):
             if voter != leader:
                 by_node.setdefault(self._remote_node_of(voter), []).append(voter)
         nodes = sorted(by_node, key=lambda node: (node is not None, -len(by_node[node])))

@@ -1,7 +1,12 @@
-"""Stripe balancing: spreads the partition leaders of each multi-partition bucket evenly over the nodes. Does no I/O.
+"""Stripe balancing: decides which nodes lead the partitions of a multi-partition bucket. Does no I/O.
 
 Such a bucket uses every eighth partition (`objstore.metadata.partitioning`). The partitions thus form eight groups, called
-*stripes*, and each bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: with six nodes,
+*stripes*, and each bucket lies on one of them.
+
+In a small cluster, every node stores and applies every write, so spreading a stripe's leaders would divide little work. One node
+leads the stripe instead, and concurrent writes to a bucket share their messages, wakeups and commits.
+
+A larger cluster spreads each stripe's leaders. Even leader counts per drive do not imply even counts per stripe: with six nodes,
 chance alone makes one of them lead twice its share of some stripe.
 
 To correct this, two drives swap the leadership of two partitions of different stripes. A swap keeps the leader count of every
@@ -18,9 +23,11 @@ from typing import Final
 
 from objstore.cluster.ring_stripes import STRIPES
 from objstore.consensus import ReplicaId
+from objstore.metadata.replicas.leader_balance import MOVES_MAX
 from objstore.model.names import NodeId, PartitionId
+from objstore.placement import Ring, count_domains
 
-__all__ = ["stripe_swaps"]
+__all__ = ["gathering_moves", "preferred_leaders", "stripe_swaps"]
 
 TOLERANCE: Final = 1.2
 """The maximum ratio of a node's leader count in one stripe to its average per stripe. Above it, leaders are swapped.
@@ -28,6 +35,40 @@ TOLERANCE: Final = 1.2
 A stripe is the group of partitions that a multi-partition bucket uses. One leader above the rounded-up average is always allowed.
 """
 SWAPS_MAX: Final = 4
+
+
+def preferred_leaders(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:
+    """Return each partition's replicas on the node that should lead it, or nothing if there are more nodes than replicas.
+
+    The nodes take the stripes in order, each in proportion to its drives. So a few stripes are divided between two nodes.
+    """
+    if count_domains(ring.members) > ring.width:
+        return {}
+    node_of = {member.drive: member.node for member in ring.members}
+    nodes = sorted(node_of.values())
+    order = sorted(map(PartitionId, range(ring.partitions_count)), key=lambda p: p % STRIPES)
+    return {
+        partition: tuple(
+            ReplicaId(drive)
+            for drive in ring.homes(partition)
+            if node_of[drive] == nodes[at * len(nodes) // len(order)]
+        )
+        for at, partition in enumerate(order)
+    }
+
+
+def gathering_moves(
+    leaders: Mapping[PartitionId, ReplicaId],
+    preferred: Mapping[PartitionId, Collection[ReplicaId]],
+) -> dict[PartitionId, ReplicaId]:
+    """Plan the next transfers to preferred leaders. `preferred` lists only those that can take over now."""
+    load = Counter(leaders.values())
+    moves: dict[PartitionId, ReplicaId] = {}
+    for partition, replicas in preferred.items():
+        if leaders[partition] not in replicas and len(moves) < MOVES_MAX:
+            moves[partition] = target = min(sorted(replicas), key=load.__getitem__)
+            load[target] += 1
+    return moves
 
 
 def stripe_swaps(
