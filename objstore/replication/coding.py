@@ -37,6 +37,8 @@ __all__ = [
 T = TypeVar("T")
 
 _NARROW_K_MAX: Final = 4
+_DEFAULT_BYTES: Final = 4 * MIB
+_ONE_BLOCK_BYTES_MAX: Final = 12 * MIB
 _STRETCHED_BLOCKS_MAX: Final = 4
 """Blocks are stretched only in bodies of up to this many blocks. In a longer body, one short block costs too little to matter."""
 _THREADS: Final = ThreadPool(40, "coding", lower_thread_priority)
@@ -71,10 +73,14 @@ def block_size_for(scheme: Scheme, setting: int, size: int | None = None) -> int
     """Return the block size for a body, given the `block_bytes` setting and the body's size if it is known.
 
     Each shard costs a file, a sync and often a request. So the blocks of a wide code grow until its shards are as large as those
-    of 4+2, up to 1 MiB. They grow by up to another 50% if that avoids a short last block.
+    of 4+2, up to 1 MiB. They grow by up to another 50% if that avoids a short last block. With the default setting,
+    copies and narrow codes store a body of up to 12 MiB, such as a part of a multipart upload, as one block.
     """
     # Startup validated the setting only for the scheme that large objects had at that time.
     usual = min(setting, block_bytes_max(scheme))
+    is_one_block = setting == _DEFAULT_BYTES < (size or 0) <= _ONE_BLOCK_BYTES_MAX
+    if is_one_block and scheme.m and scheme.k <= _NARROW_K_MAX:
+        return _ONE_BLOCK_BYTES_MAX
     wide = scheme.k * min(setting // _NARROW_K_MAX, MIB)
     if wide <= usual:
         return usual

@@ -101,7 +101,8 @@ class StorageSettings:
         Kind.BYTES,
         "Size of the blocks into which new objects are split: a power of two. A shard holds at most 31 MiB, so 32 MiB "
         "needs erasure coding, and 64 MiB at least three data shards. A code with more than four data shards uses larger "
-        "blocks: a quarter of this size for each data shard, up to 1 MiB, and up to half again to avoid a short last block.",
+        "blocks: a quarter of this size for each data shard, up to 1 MiB, and up to half again to avoid a short last block. "
+        "With the default, any other redundant object or part of up to 12 MiB is one block.",
         default=4 * MIB,
         danger="Each in-flight upload buffers about two blocks, and their parity. When few uploads run, they "
         "share up to 24 MiB more.",

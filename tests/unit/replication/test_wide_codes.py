@@ -49,8 +49,12 @@ def cluster(world):
 @pytest.mark.parametrize(
     ("scheme", "setting", "size", "expected"),
     [
-        (Scheme(1, 2), 4 * MIB, 5 * MIB, 4 * MIB),
-        (Scheme(4, 2), 4 * MIB, 5 * MIB, 4 * MIB),
+        (Scheme(1, 0), 4 * MIB, 5 * MIB, 4 * MIB),
+        (Scheme(1, 2), 4 * MIB, 5 * MIB, 12 * MIB),
+        (Scheme(4, 2), 4 * MIB, 12 * MIB, 12 * MIB),
+        (Scheme(4, 2), 4 * MIB, 12 * MIB + 1, 4 * MIB),
+        (Scheme(1, 2), 4 * MIB, None, 4 * MIB),
+        (Scheme(1, 2), MIB, 5 * MIB, MIB),
         (Scheme(1, 2), 64 * MIB, None, 16 * MIB),
         (Scheme(5, 4), 4 * MIB, None, 5 * MIB),
         (WIDE, 16 * MIB, 17 * MIB, 16 * MIB),
