@@ -19,8 +19,11 @@ import structlog
 
 __all__ = [
     "FEW_RESTARTS",
+    "QUIET_S",
     "SUPERVISOR",
+    "Changes",
     "Loop",
+    "Pacer",
     "TaskScope",
     "TaskSupervisor",
     "background",
@@ -41,6 +44,8 @@ Loop: TypeAlias = Callable[[], Coroutine[Any, Any, object]]
 
 FEW_RESTARTS: Final = 2
 """A loop that fails again after this many restarts in a row counts as failing."""
+QUIET_S: Final = 10.0
+"""The period of a loop that only waits for a change. It bounds the delay if a notification is missing."""
 _BACKOFF_S: Final = 0.1
 _BACKOFF_S_MAX: Final = 10.0
 _RECOVERED_S: Final = 10.0
@@ -67,11 +72,45 @@ def until_tick(period_s: float) -> float:
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
     """Wait until `event` is set, for at most `timeout_s` unless that is None. Return False after a timeout."""
+    if timeout_s is None or event.is_set():
+        return await event.wait()
+    # `asyncio.timeout` would cancel the task and raise two exceptions, which costs more than most rounds of a loop.
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[bool] = loop.create_future()
+    timer = loop.call_later(timeout_s, lambda: None if woken.done() else woken.set_result(False))
+    (waiters := event._waiters).append(woken)  # noqa: SLF001 - as in `Event.wait`
     try:
-        async with asyncio.timeout(timeout_s):
-            return await event.wait()
-    except TimeoutError:
-        return False
+        return await woken
+    finally:
+        timer.cancel()
+        waiters.remove(woken)
+
+
+class Changes:
+    """Announces that some state has changed. Take `next` before reading that state, so that no later change is missed."""
+
+    def __init__(self) -> None:
+        self.next = asyncio.Event()
+
+    def notify(self) -> None:
+        self.next.set()
+        self.next = asyncio.Event()
+
+
+class Pacer:
+    """Paces one polling loop, and skips the rounds that would find nothing new. Create it before the first round."""
+
+    def __init__(self, changes: Changes) -> None:
+        self._changes, self._changed = changes, changes.next
+
+    async def pause(self, period_s: float, *, is_quiet: bool) -> None:
+        """Wait for the next tick. With `is_quiet`, also wait for a change, unless there was one since the last pause."""
+        now_s = asyncio.get_running_loop().time
+        tick_s = now_s() + until_tick(period_s)
+        if is_quiet:
+            await wait_for_event(self._changed, until_tick(QUIET_S))
+        await asyncio.sleep(tick_s - now_s())
+        self._changed = self._changes.next
 
 
 @dataclass(eq=False)
