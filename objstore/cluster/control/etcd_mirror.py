@@ -208,7 +208,7 @@ class EtcdMirror:
     async def move_to(self, path: Path) -> None:
         """Copy the mirror of etcd to the file `path`, and use that file from now on. The `follow` task must not be running.
 
-        If no old file is readable, copy the items from etcd instead. Raises `Unavailable` if etcd cannot be read either, and
+        If no file is readable, copy the items from etcd instead. Raises `Unavailable` if etcd does not have them either, and
         `apsw.Error` or `OSError` if the new file cannot be written.
         """
 
@@ -217,7 +217,7 @@ class EtcdMirror:
 
         async with self._writing:
             self._set_state(_CHANGING)
-            await self.files.move_to(path, fetch)
+            await self.files.move_to(path, fetch, self._position)
 
     async def add_copy(self, path: Path) -> None:
         async with self._writing:

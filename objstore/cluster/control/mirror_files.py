@@ -24,7 +24,7 @@ from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
-from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
+from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten, Unavailable
 
 __all__ = ["MirrorFiles"]
 
@@ -188,10 +188,14 @@ class MirrorFiles:
         replica = self._copies[path] = await asyncio.to_thread(_open, path)
         replica.load_dump(known.items, known.revision)
 
-    async def move_to(self, path: Path, fetch: Callable[[], Awaitable[ControlDump]]) -> None:
-        """Make `path` the first file. If no file is readable, it gets what `fetch` returns."""
+    async def move_to(
+        self, path: Path, fetch: Callable[[], Awaitable[ControlDump]], reached: Position
+    ) -> None:
+        """Make `path` the first file. If no file is readable, it gets what `fetch` returns, unless that is before `reached`."""
         self._results = None
-        known = await self._readable() or await fetch()
+        known = await self._readable() or _reopened([path, self._path], reached)
+        if known is None and _is_before(known := await fetch(), reached):
+            raise Unavailable("the mirror cannot be read, and etcd lacks some of its changes")
         is_open = path in self._copies
         replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)
         try:
@@ -216,6 +220,23 @@ class MirrorFiles:
         with suppress(apsw.Error, CorruptRecord):
             return self.dump()
         return None
+
+
+def _reopened(paths: Sequence[Path], reached: Position) -> ControlDump | None:
+    """Read a file whose drive has failed and returned, if it is still complete."""
+    for path in paths:
+        with suppress(apsw.Error, CorruptRecord, OSError), closing(ControlReader(path)) as reader:
+            if reached.revision and not _is_before(found := _dump(reader), reached):
+                return found
+    return None
+
+
+def _is_before(dump: ControlDump, reached: Position) -> bool:
+    """An etcd that is still being filled has no history, and so is before every mirror that has one."""
+    if not dump.has_history:
+        return reached.revision > 0
+    repairs = sum(key.startswith(REPAIRS) for key in dump.items)
+    return (dump.recoveries, repairs, dump.revision) < reached.order
 
 
 def _dump(reader: ControlReader) -> ControlDump:
