@@ -36,7 +36,7 @@ DIRECTORIES: Final = Method[str, list[PublishedDirectory]](
     "store.sites", 5.0, request=TEXT, is_control=True
 )
 """The RPC that lists a node's drives. The request is the caller's store ID; a node of another store returns an empty list."""
-_POLL_S: Final = 1.0
+_POLL_S: Final = 0.5
 """The interval for fetching a node's drive list while its heartbeats show another one."""
 _OFFLINE_POLL_S: Final = 0.2
 """The interval for polling a node's drive list while the node or one of its drives is offline.
