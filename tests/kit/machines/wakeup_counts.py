@@ -30,7 +30,7 @@ def install(folder: Path) -> None:
             super().__init__()
             Thread(target=_publish, args=(folder / str(os.getpid()),), daemon=True).start()
 
-        def call_later(self, delay: Any, callback: Any, *args: Any, **options: Any) -> Any:
+        def call_later(self, delay: Any, callback: Any, *args: Any, **options: Any) -> Any:  # type: ignore[override]  # a spy
             counted = _counted(callback, lambda *_: ["timers"])
             return super().call_later(delay, counted, *args, **options)
 
