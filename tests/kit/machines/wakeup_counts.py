@@ -14,8 +14,11 @@ from typing import Any
 import uvloop
 
 from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.peers.bulk_pool import BulkPool
+from objstore.metadata.replicas.transaction import Transaction
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import Request
+from objstore.storage.system import System
 
 __all__ = ["install"]
 
@@ -39,6 +42,11 @@ def install(folder: Path) -> None:
         (Loop, "call_soon_threadsafe", lambda *_: ["handoffs"]),
         (EtcdClient, "_exchange", lambda *_: ["etcd"]),
         (FrameStream, "send", lambda _, f: ["calls", f.method] if isinstance(f, Request) else []),
+        (BulkPool, "exchange", lambda _, name, *__: [f"bulk {name}"]),
+        (System, "open_named", lambda *_: ["files"]),
+        (System, "link_unnamed", lambda *_: ["files", "links"]),
+        (System, "sync", lambda *_: ["shard syncs"]),
+        (Transaction, "commit", lambda one: ["log syncs"] * one._is_synced),
     ):
         setattr(owner, method, _counted(getattr(owner, method), names))
 
