@@ -494,7 +494,7 @@ def _signs(directory: Path, growth_bytes: int) -> object:
     """Return a value that changes before the result of a health check does. It is cheap, and wakes no disk."""
     with contextlib.suppress(OSError):
         if not hangs(directory):
-            files = map(os.stat, (directory, f"{directory}/{IDENTITY_NAME}"))
+            files = map(os.stat, (str(directory), f"{directory}/{IDENTITY_NAME}"))
             space = space_of(directory)
             stamps = [(one.st_dev, one.st_ino, one.st_mtime_ns, one.st_ctime_ns) for one in files]
             return stamps, space.is_read_only, (space.free_bytes - growth_bytes) // (8 * MIB)

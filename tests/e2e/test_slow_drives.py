@@ -130,6 +130,19 @@ def test_two_idle_drives_that_hang_go_offline_and_return(drives):
         wait_until(lambda: total(server, "objstore_store_drive_up") == 6, lambda: told(server))
 
 
+def test_idle_drives_are_probed_without_writes(three_drives):
+    device = three_drives.directories[0].stat().st_dev
+    file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    read_when = {}
+
+    def has_only_read():
+        read_mib, written_mib = (int(file.read_text().split()[at]) // 2048 for at in (2, 6))
+        return read_mib - read_when.setdefault(written_mib, read_mib) >= 4
+
+    with serving(three_drives, QUICK | BUSY_MACHINE | with_timeouts(latency_round_s=0.03)):
+        wait_until(has_only_read, lambda: str(read_when))
+
+
 def test_idle_drives_sleep_and_may_take_time_to_wake(three_drives):
     """Without the setting, each drive would be probed and swept several times in the quiet period."""
     tuned = QUICK | with_timeouts(awake_s=1.0, drive_probe_s=0.5, latency_round_s=0.1)
