@@ -15,5 +15,6 @@ _log = structlog.get_logger("objstore.node")
 
 def end_process(failure: Exception) -> None:
     """End at once after a failed commit: what is durable is decided by recovery, not by this process (trap T11)."""
-    _log.critical("catalogue_failed", cause=str(failure), exc_info=failure)
+    step = "check the mounts, quotas and free space of the data directories, then start the server again"
+    _log.critical("catalogue_failed", cause=str(failure), next_step=step, exc_info=failure)
     os._exit(EXIT_CATALOG_FAILED)

@@ -53,6 +53,9 @@ def test_limit_too_low_for_max_connections_fails_startup(machine):
     machine(256, 256)
     with pytest.raises(StartupError, match="only 256 files") as refusal:
         raise_file_limit(200, 6)
+    assert "256 files before its first connection" in refusal.value.next_step
+    with pytest.raises(StartupError) as refusal:
+        raise_file_limit(200, 2)
     assert "--max-connections" in refusal.value.next_step
     raise_file_limit(100, 2)
 
