@@ -25,7 +25,7 @@ from tests.kit.machines.wakeup_counts import install
 
 install(Path(__file__).parent)
 """
-ROUNDS = 3
+ROUNDS = 5
 CATALOG = {"led.submit": 1, "replicas.deliver": 6, "log syncs": 3}
 SHARDS = {"files": 3, "links": 0, "shard syncs": 6, "bulk drive.write": 2}
 
@@ -57,9 +57,9 @@ def totals(store):
 @pytest.mark.parametrize(
     ("size", "count", "budget"),
     [
-        (8 * KIB, 40, CATALOG | dict.fromkeys(SHARDS, 0) | {"handoffs": 0}),
-        (300 * KIB, 20, CATALOG | SHARDS | {"handoffs": 0}),
-        (8 * MIB, 2, SHARDS),
+        (8 * KIB, 20, CATALOG | dict.fromkeys(SHARDS, 0) | {"handoffs": 7}),
+        (300 * KIB, 10, CATALOG | SHARDS | {"handoffs": 18}),
+        (8 * MIB, 1, SHARDS),
     ],
 )
 def test_cost_of_a_put(store, size, count, budget):

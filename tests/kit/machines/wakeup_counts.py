@@ -18,7 +18,8 @@ from objstore.cluster.peers.bulk_pool import BulkPool
 from objstore.metadata.replicas.transaction import Transaction
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import Request
-from objstore.storage.system import System
+from objstore.storage.new_files import NewFiles
+from objstore.storage.shard_directory import ShardDirectory
 
 __all__ = ["install"]
 
@@ -43,9 +44,10 @@ def install(folder: Path) -> None:
         (EtcdClient, "_exchange", lambda *_: ["etcd"]),
         (FrameStream, "send", lambda _, f: ["calls", f.method] if isinstance(f, Request) else []),
         (BulkPool, "exchange", lambda _, name, *__: [f"bulk {name}"]),
-        (System, "open_named", lambda *_: ["files"]),
-        (System, "link_unnamed", lambda *_: ["files", "links"]),
-        (System, "sync", lambda *_: ["shard syncs"]),
+        (NewFiles, "create", lambda *_: ["files"]),
+        (NewFiles, "publish", lambda *_: ["files", "links"]),
+        (ShardDirectory, "_sync", lambda *_: ["shard syncs"]),
+        (ShardDirectory, "_sync_directory", lambda *_: ["shard syncs"]),
         (Transaction, "commit", lambda one: ["log syncs"] * one._is_synced),
     ):
         setattr(owner, method, _counted(getattr(owner, method), names))
