@@ -14,8 +14,12 @@ from typing import Any
 import uvloop
 
 from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.peers.bulk_pool import BulkPool
+from objstore.metadata.replicas.transaction import Transaction
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import Request
+from objstore.storage.new_files import NewFiles
+from objstore.storage.shard_directory import ShardDirectory
 
 __all__ = ["install"]
 
@@ -39,6 +43,12 @@ def install(folder: Path) -> None:
         (Loop, "call_soon_threadsafe", lambda *_: ["handoffs"]),
         (EtcdClient, "_exchange", lambda *_: ["etcd"]),
         (FrameStream, "send", lambda _, f: ["calls", f.method] if isinstance(f, Request) else []),
+        (BulkPool, "exchange", lambda _, name, *__: [f"bulk {name}"]),
+        (NewFiles, "create", lambda *_: ["files"]),
+        (NewFiles, "publish", lambda *_: ["files", "links"]),
+        (ShardDirectory, "_sync", lambda *_: ["shard syncs"]),
+        (ShardDirectory, "_sync_directory", lambda *_: ["shard syncs"]),
+        (Transaction, "commit", lambda one: ["log syncs"] * one._is_synced),
     ):
         setattr(owner, method, _counted(getattr(owner, method), names))
 
