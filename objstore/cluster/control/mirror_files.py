@@ -195,8 +195,10 @@ class MirrorFiles:
         """Make `path` the first file. If no file is readable, it gets what `fetch` returns, unless that is before `reached`."""
         self._results = None
         known = await self._readable() or _reopened([path, self._path], reached)
-        if known is None and _is_before(known := await fetch(), reached):
-            raise Unavailable("the mirror cannot be read, and etcd lacks some of its changes")
+        if known is None:
+            known = await fetch()
+            if _is_before(known, reached):
+                raise Unavailable("the mirror cannot be read, and etcd lacks some of its changes")
         is_open = path in self._copies
         replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)
         try:
