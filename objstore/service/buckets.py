@@ -135,8 +135,10 @@ class BucketService:
         is_told = not self._is_region_strict and _REGION_OF_AWS.fullmatch(wanted) is not None
         return wanted if is_told else self._region
 
-    async def create_bucket(self, call: Call, request: CreateBucketInput) -> CreateBucketOutput:
-        """Create a bucket that the caller owns (s3 rule 1.3)."""
+    async def create_bucket(
+        self, call: Call, request: CreateBucketInput, **fields: object
+    ) -> CreateBucketOutput:
+        """Create a bucket that the caller owns (s3 rule 1.3). Its record has `fields` from the moment it is visible."""
         if not (is_bucket_name(request.bucket) or (request.is_imported and call.identity.is_root)):
             raise InvalidBucketName(bucket_name=request.bucket)
         ownership = request.ownership or self._ownership
@@ -159,7 +161,7 @@ class BucketService:
                 ownership=ownership,
                 acl=acl,
             )
-            if await self._publish(call, request, record):
+            if await self._publish(call, request, msgspec.structs.replace(record, **fields)):
                 return CreateBucketOutput(request.bucket, self._region)
             existing = await self._registry.find(request.bucket)
         self._judge_repeat(call, request, existing)
