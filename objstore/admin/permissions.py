@@ -29,7 +29,15 @@ _MENU: Final = (
     *("objstore:GetLoad", "objstore:ListRateLimits", "objstore:ManageRateLimits"),
     *("objstore:GetCompression", "objstore:ManageCompression"),
 )
-_OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
+_OF_ROOT: Final = frozenset(
+    {
+        "iam:ListAccounts",
+        "iam:CreateAccount",
+        "objstore:PutBucketQuota",
+        "objstore:ApplySetup",
+        "objstore:ExportSetup",
+    }
+)
 """What no policy can give to others."""
 
 

@@ -125,7 +125,7 @@ _MINIO_KEYS = (
 SECTIONS: Final = {
     "Run": "serve status top healthcheck version server minio install-minio review-minio cleanup-minio",
     "Buckets": "bucket search share watch import lifecycle compression report target warehouse",
-    "Access": "user key policy access account ldap limit",
+    "Access": "user key policy access account ldap limit apply setup",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
     "Maintenance": "job drive scrub check locate capacity cluster bench",
 }
@@ -142,6 +142,7 @@ _LAZY_COMMANDS: Final = {
     "status": "admin.status",
     **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
     **dict.fromkeys(("limit", "top"), "admin.limits"),
+    **dict.fromkeys(("apply", "setup"), "admin.setup"),
     "account": "admin.buckets",
     "bench": "bench.command",
     "cleanup-minio": "swap.cleanup",

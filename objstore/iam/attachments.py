@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from objstore.iam.call import Answer, Handler, IamCall, attachable, encoded, page_of
@@ -12,7 +13,7 @@ from objstore.iam.lookup import load_entity
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind
 
-__all__ = ["ATTACHED_MAX", "AttachmentActions"]
+__all__ = ["ATTACHED_MAX", "AttachmentActions", "check_inline_size"]
 
 _INLINE_CHARACTERS_MAX: Final = {Kind.USER: 2048, Kind.GROUP: 5120, Kind.ROLE: 10240}
 """AWS's limits for all inline policies of an entity together."""
@@ -22,6 +23,14 @@ ATTACHED_MAX: Final = 10
 def size_of(text: str) -> int:
     """Return the size of a policy for quotas, which ignore white space."""
     return len("".join(text.split()))
+
+
+def check_inline_size(kind: Kind, name: str, texts: Iterable[str]) -> None:
+    limit = _INLINE_CHARACTERS_MAX[kind]
+    if sum(map(size_of, texts)) > limit:
+        raise LimitExceeded(
+            f"Maximum policy size of {limit} bytes exceeded for {kind.value} {name}"
+        )
 
 
 def _path_of(arn: str) -> str:
@@ -64,11 +73,7 @@ class AttachmentActions:
         held = await self._holder(call)
         name, text = call.parameters.name("PolicyName"), identity_policy_text(call)
         inline = dict(held.record.inline) | {name: text}
-        limit = _INLINE_CHARACTERS_MAX[self._kind]
-        if sum(map(size_of, inline.values())) > limit:
-            raise LimitExceeded(
-                f"Maximum policy size of {limit} bytes exceeded for {self._kind.value} {held.record.name}"
-            )
+        check_inline_size(self._kind, held.record.name, inline.values())
         return await self._save(call, held, inline=tuple(inline.items()))
 
     async def _get(self, call: IamCall) -> Answer:

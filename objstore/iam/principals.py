@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from objstore.iam.directory import Directory
@@ -22,7 +22,11 @@ _SESSION: Final = re.compile(r"arn:aws:sts::([0-9]{12}):(assumed-role)(/)([^/]+)
 class PrincipalIds:
     """Resolves principal ARNs to IDs and back."""
 
-    def __init__(self, directory: Directory) -> None:
+    def __init__(
+        self, directory: Directory, planned: Callable[[Kind, str], Entity | None] | None = None
+    ) -> None:
+        """`planned` finds the users and roles of a policy's own account, in place of the stored ones."""
+        self._planned = planned
         self._directory = directory
 
     async def of(self, policy: Policy, home: CanonicalId) -> tuple[tuple[str, str], ...]:
@@ -55,14 +59,15 @@ class PrincipalIds:
         if account is None:
             return ""
         is_session = found.re is _SESSION
-        held = await self._directory.load(account, Kind.ROLE if is_session else Kind(kind), bearer)
-        if (
-            held is None
-            or held.record.name != bearer
-            or not (is_session or held.record.path == path)
-        ):
+        wanted = Kind.ROLE if is_session else Kind(kind), bearer
+        if self._planned and account == home:
+            record = self._planned(*wanted)
+        else:
+            held = await self._directory.load(account, *wanted)
+            record = held.record if held else None
+        if record is None or record.name != bearer or not (is_session or record.path == path):
             return None
-        return f"{held.record.entity_id}:{found[5]}" if is_session else held.record.entity_id
+        return f"{record.entity_id}:{found[5]}" if is_session else record.entity_id
 
     async def _name_of(self, name: str, bearer: str, home: CanonicalId) -> str:
         entity_id, _, session = bearer.partition(":")

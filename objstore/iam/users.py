@@ -31,6 +31,7 @@ __all__ = [
     "GROUPS_MAX",
     "KEYS_MAX",
     "UserActions",
+    "check_access_key",
     "chosen_key",
     "named_key",
     "new_entity",
@@ -69,12 +70,16 @@ def new_secret() -> str:
     return "".join(secrets.choice(_SECRET_LETTERS) for _ in range(40))
 
 
-def chosen_key(directory: Directory, access_key: str, secret: str, now: Instant) -> AccessKey:
-    """Return a new key with the caller's ID and secret. Raises `ValidationError` or `EntityAlreadyExists`."""
+def check_access_key(access_key: str) -> None:
     if _CHOSEN_KEY.fullmatch(access_key) is None:
         raise ValidationError("An access key must have 3 to 128 letters, digits or +=.@_-")
     if _SESSION_KEY.fullmatch(access_key):
         raise ValidationError("Access keys of this form are reserved for temporary credentials.")
+
+
+def chosen_key(directory: Directory, access_key: str, secret: str, now: Instant) -> AccessKey:
+    """Return a new key with the caller's ID and secret. Raises `ValidationError` or `EntityAlreadyExists`."""
+    check_access_key(access_key)
     if directory.is_key_taken(access_key):
         raise EntityAlreadyExists(f"The access key {access_key} is already in use.")
     return with_secret(directory, AccessKey(access_key, b"", now), secret)

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.iam.reconciliation import reconcile
 from objstore.importer.context import Context
 from objstore.importer.iam_admin import AdminClient, Kind
 from objstore.importer.iam_export import IamExport
@@ -38,6 +39,7 @@ __all__ = ["IamImport"]
 _EXISTS: Final = (
     "the destination already has one of this name, which is kept; --overwrite replaces it"
 )
+_KEY_HOLDERS: Final[tuple[Kind, ...]] = ("user", "service account")
 _CLAIMED: Final = "claimed"
 """The note of an entity that belongs to this import, but is not known to match the export."""
 _BLOCKED: Final = "import-blocked"
@@ -92,18 +94,20 @@ class IamImport:
         """Return whether nothing failed."""
         self._failed.clear()
         await self._choose_ldap_entities()
-        await self._remove_missing("service account", "user")
         mappings = (partial(self._ldap_mapping, kind) for kind in self._external)
         writers: list[Callable[[str], Awaitable[None]]] = [self._policy, self._group, self._user]
         writers += [*mappings, self._service_account]
-        for (kind, names), write in zip(self._names.items(), writers, strict=True):
-            for name in names:
+        writer_of = dict(zip(self._names, writers, strict=True))
+        for kind, name, is_wanted in reconcile(self._names, self._imported, _KEY_HOLDERS):
+            with self._reporting(kind, name):
+                await (
+                    self._write(kind, name, writer_of[kind])
+                    if is_wanted
+                    else self._remove(kind, name)
+                )
+            if is_wanted and (kind, name) in self._failed:
                 with self._reporting(kind, name):
-                    await self._write(kind, name, write)
-                if (kind, name) in self._failed:
-                    with self._reporting(kind, name):
-                        await self._revoke(kind, name)
-        await self._remove_missing(*self._external, "group", "policy")
+                    await self._revoke(kind, name)
         await self._list_unknown()
         return not self._failed
 
@@ -339,7 +343,7 @@ class IamImport:
         """Take access from an identity that cannot follow the export. A later successful import restores it."""
         if kind == "policy" and self._options.is_in_place:
             await self._block_policy(name)
-        is_imported = kind in ("user", "service account") and self._note(kind, name)
+        is_imported = kind in _KEY_HOLDERS and self._note(kind, name)
         if not is_imported or await self._admin.find(kind, name) is None:
             return
         self._record(kind, name, _CLAIMED)
@@ -358,17 +362,17 @@ class IamImport:
             await self._admin.put("add-canned-policy", _DENY_ALL, name=name)
             self._warn("policy", name, "it denies everything until you replace it")
 
-    async def _remove_missing(self, *kinds: Kind) -> None:
-        for kind in kinds:
-            for name in sorted(self._journal.notes(f"iam/{kind}/").keys() - self._names[kind]):
-                with self._reporting(kind, name):
-                    if await self._admin.find(kind, name) is not None:
-                        if self._options.no_delete:
-                            raise ItemError("MinIO no longer has it, but --no-delete keeps it")
-                        await self._admin.delete(kind, name)
-                        self._announce(f"the {kind} {name}, which MinIO no longer has")
-                    if not self._options.dry_run:
-                        self._journal.remove_note(f"iam/{kind}/{name}")
+    def _imported(self, kind: Kind) -> Collection[str]:
+        return self._journal.notes(f"iam/{kind}/")
+
+    async def _remove(self, kind: Kind, name: str) -> None:
+        if await self._admin.find(kind, name) is not None:
+            if self._options.no_delete:
+                raise ItemError("MinIO no longer has it, but --no-delete keeps it")
+            await self._admin.delete(kind, name)
+            self._announce(f"the {kind} {name}, which MinIO no longer has")
+        if not self._options.dry_run:
+            self._journal.remove_note(f"iam/{kind}/{name}")
 
     async def _list_unknown(self) -> None:
         """Name the identities that MinIO may have deleted after an import with another journal."""

@@ -40,6 +40,7 @@ __all__ = [
     "POINT_IN_TIME_RESTORE",
     "RATE_LIMITS",
     "REPLICATION_TRACKING",
+    "SETUP_FILES",
     "SHARED_CHARGES",
     "SNAPSHOTS",
     "SPREAD_BUCKETS",
@@ -215,7 +216,11 @@ COMPRESSION: Final = Feature(
 )
 """Also the control-store item `compression` and those below `jobs/compress/`."""
 
+SETUP_FILES: Final = Feature("setup files", 6, ())
+"""The control-store items below `setup/`, which the backups of older releases omit."""
+
 FEATURES: Final = (
+    SETUP_FILES,
     Feature("access keys of OIDC users", 6, ("ServiceAccount.oidc",)),
     COMPRESSION,
     PART_CHECKSUMS,

@@ -11,9 +11,11 @@ from msgspec.structs import replace
 
 from objstore.model.errors import IdMismatch, InvalidS3DestinationBucket, MalformedXml
 from objstore.model.names import is_bucket_name
+from objstore.model.versioned import RecordCodec
 from objstore.policy.author import Author
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.access_logging import check_prefix
+from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import document_of, required
 from objstore.s3.encode.documents import xml_reply
 from objstore.s3.encode.objects import done_without_content
@@ -25,11 +27,13 @@ from objstore.s3.xml import Element, nested, optional_tags, tag
 
 __all__ = [
     "BUCKET_ARN",
+    "INVENTORY_DOCUMENT",
     "MAP_FIELDS",
     "OPTIONAL_FIELDS",
     "Inventory",
     "InventoryInput",
     "InventoryPage",
+    "check_inventory_id",
     "with_inventory",
 ]
 
@@ -104,12 +108,17 @@ def with_inventory(operation: Operation) -> Operation:
     return replace(operation, handler=handler, decode=_decode, encode=encode)
 
 
+def check_inventory_id(given: str, name: str = "Id") -> None:
+    if _ID.fullmatch(given) is None:
+        message = f"The {name} must be 1 to 64 letters, digits, periods, hyphens or underscores."
+        raise invalid_argument(message, name=name, value=given)
+
+
 def _decode(request: S3Request, document: Element | None) -> InventoryInput:
     name = "id" if "id" in request.query else "continuation-token"
     given = request.query.get(name) or ""
-    if (given or name == "id") and _ID.fullmatch(given) is None:
-        message = f"The {name} must be 1 to 64 letters, digits, periods, hyphens or underscores."
-        raise invalid_argument(message, name=name, value=given)
+    if given or name == "id":
+        check_inventory_id(given, name)
     if request.method != "PUT":
         return InventoryInput(given)
     value = _parse(document_of(document, _ROOT))
@@ -204,3 +213,13 @@ def _render(value: Inventory) -> str:
         + tag("IncludedObjectVersions", value.versions)
         + nested("OptionalFields", "".join(tag("Field", field) for field in value.fields))
     )
+
+
+INVENTORY_DOCUMENT: Final = ConfigurationKind(
+    subresource="inventory",
+    root=_ROOT,
+    parse=_parse,
+    render=_render,
+    codec=RecordCodec(Inventory, version=1),
+)
+"""Only for setup files. A bucket has many inventories, so the generic handlers do not serve them."""

@@ -19,6 +19,7 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
+from objstore.admin.setup import setup_operations
 from objstore.admin.store import HealthRequest, StoreView
 from objstore.admin.targets import TargetsApi
 from objstore.admin.tolerance import tolerance_operations
@@ -33,6 +34,7 @@ from objstore.server.client_load import NodeLoad
 from objstore.server.health import HealthMonitor
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
+from objstore.server.setup import setup_runner
 from objstore.service.compression.savings import Surveyor
 from objstore.service.failed_events import FailedEvents
 from objstore.service.imports import ImportReports
@@ -97,6 +99,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
     names = path.gateway.directory, path.gateway.identities, path.gateway.registry
+    yield from setup_operations(setup_runner(backend, path))
     yield from RateLimitsApi(*names).operations()
     yield from _compression(path).operations()
     yield load_operation(load.usage, *names)

@@ -29,7 +29,7 @@ from objstore.service.ports import Call
 from objstore.storage.layout import foreign_directories, misnamed_directories
 from objstore.survey import responding
 
-__all__ = ["BucketDirectories", "create_configured_buckets"]
+__all__ = ["BucketDirectories", "create_configured_buckets", "retrying"]
 
 T = TypeVar("T")
 
@@ -44,16 +44,16 @@ async def create_configured_buckets(path: RequestPath) -> None:
     for entry in path.parts.settings.s3.buckets:
         name, _, level = entry.partition(":")
         try:
-            if await _retrying(partial(path.gateway.registry.find, name)) is not None:
+            if await retrying(partial(path.gateway.registry.find, name)) is not None:
                 continue
-            await _retrying(partial(_create, path, name))
+            await retrying(partial(_create, path, name))
             if policy := public_policy(name, level or "none"):
-                await _retrying(partial(_set_policy, path, name, policy))
+                await retrying(partial(_set_policy, path, name, policy))
         except ObjstoreError as error:
             raise StartupError(f"cannot create bucket {name}: {error}") from error
 
 
-async def _retrying(step: Callable[[], Awaitable[T]]) -> T:
+async def retrying(step: Callable[[], Awaitable[T]]) -> T:
     """Repeat a step while a new cluster settles. A node that exits instead can cost the others their quorum."""
     deadline_s = monotonic() + RETRY_TIMEOUT_S
     while True:

@@ -70,6 +70,7 @@ from objstore.tasks import background
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
+    from objstore.setup.file import Setup
 
 __all__ = ["Node", "open_node"]
 
@@ -109,10 +110,12 @@ async def open_node(
     *,
     clock: Clock,
     mode: Mode = Mode.SERVER,
+    setup: Setup | None = None,
 ) -> AsyncIterator[Node]:
     """Keep a node open for the length of the block. `readiness` shows the progress of its start. Raises `StartupError`."""
     require_sound_table()
     check_instruments(settings.log)
+    setup = setup or _configured_setup(settings, mode)
     clock = _corrected(clock) if settings.cluster.join else clock
     started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
     async with AsyncExitStack() as stack:
@@ -150,6 +153,7 @@ async def open_node(
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
         load = await _node_load(process, backend, path, workers)
+        applied = await _apply_setup(backend, path, setup)
         await _start_jobs(process, runner, scrub, backend)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
@@ -159,7 +163,7 @@ async def open_node(
             app,
             readiness,
             backend.root_keys,
-            tuple(_notices(backend, await backend.protection(), folders, pauses)),
+            (*_notices(backend, await backend.protection(), folders, pauses), *applied),
             metrics,
             console,
             workers,
@@ -171,6 +175,22 @@ async def open_node(
             clock,
             backend.control,
         )
+
+
+def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
+    if settings.s3.setup_file is None or mode is not Mode.SERVER:
+        return None
+    from objstore.setup.file import load_setup
+
+    return load_setup(settings.s3.setup_file)
+
+
+async def _apply_setup(backend: Backend, path: RequestPath, setup: Setup | None) -> list[str]:
+    if setup is None:
+        return []
+    from objstore.server.setup import apply_at_start
+
+    return [await apply_at_start(backend, path, setup)]
 
 
 def _corrected(clock: Clock) -> Clock:

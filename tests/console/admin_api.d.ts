@@ -232,6 +232,10 @@ declare namespace Api {
     blocks_count: number;
     blocks: Array<Block>;
   };
+  type ExportedSetup = {
+    file: Record<string, unknown>;
+    omitted: Array<string>;
+  };
   type FailedEvent = {
     name: string;
     bucket: string;
@@ -957,6 +961,25 @@ declare namespace Api {
     order?: "largest" | "name" | "newest";
     limit?: number;
     after?: string;
+  };
+  type SetupChange = {
+    action: "create" | "remove" | "update";
+    section: string;
+    name: string;
+    differences: Array<SetupDifference>;
+  };
+  type SetupDifference = {
+    name: string;
+    old: unknown;
+    new: unknown;
+  };
+  type SetupRequest = {
+    setup: string;
+    dry_run?: boolean;
+  };
+  type SetupResult = {
+    changes: Array<SetupChange>;
+    notes: Array<string>;
   };
   type Shard = {
     number: number;

@@ -162,6 +162,9 @@ from objstore.s3.signature.timestamps import parse_http_date as parse_signing_da
 from objstore.s3.target import parse_headers, parse_query, parse_target
 from objstore.server.http.proxies import TrustedProxies
 from objstore.service.change_feed import decode_token
+from objstore.setup.bucket_settings import SETTINGS, show_settings
+from objstore.setup.file import Setup, SetupError, decode_setup, parse_setup
+from objstore.setup.problems import Problems
 
 __all__ = ["PARSERS"]
 
@@ -918,6 +921,24 @@ def fuzz_minio_config(data: bytes) -> None:
     with suppress(AdminError, QueryRefusal):
         setting = changed_setting(CompressionSetting(), _text(data))
         assert b"allow_encryption" in data or not setting.allows_encrypted
+
+
+def fuzz_setup(data: bytes) -> None:
+    """A setup file survives the way to the server, and its bucket settings survive an export."""
+    with suppress(SetupError):
+        decode_setup(_text(data))
+    try:
+        setup = Setup(parse_setup(_text(data), lambda _: "{}"), {})
+    except (SetupError, ValueError, RecursionError):
+        return
+    for bucket in decode_setup(setup.encode()).file.buckets.values():
+        for name, row in SETTINGS.items():
+            shown = {}
+            with Problems().at(name):
+                shown = show_settings({name: (value := getattr(bucket, name)) and row.parse(value)})
+            if shown:
+                again = getattr(msgspec.convert(shown, type(bucket)), name)
+                assert show_settings({name: row.parse(again)}) == shown
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -40,6 +40,7 @@ OWN_VERBS = {
     "pitr": "window",
     "replication": "resync",
     "scrub": "dismiss",
+    "setup": "export schema",
     "snapshot": "credentials diff",
     "target": "skip",
     "warehouse": "rollback",
@@ -72,7 +73,7 @@ IRREVERSIBLE = {
     ),
     *("pitr window", "snapshot remove", "master-key protect"),
     *("clock", "drive retire", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
-    *("cleanup-minio", "snapshot restore", "snapshot schedule set"),
+    *("apply", "cleanup-minio", "snapshot restore", "snapshot schedule set"),
 }
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from io import BytesIO
 from typing import Any, BinaryIO, Final
 
 import click
@@ -14,7 +16,7 @@ from objstore.cli.options import command_group, hidden_flag
 from objstore.cli.output import echo_response, format_size, show_progress
 from objstore.model.plural import counted
 
-__all__ = ["lifecycle"]
+__all__ = ["lifecycle", "preview_rules"]
 
 _FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 _ACTIONS: Final = {
@@ -71,10 +73,16 @@ async def preview(
     if file is not None:
         request |= _read(file)
     report = await _scan(client, request)
-    ending = {"includes_uploads": True, "next": None}
-    echo_response(
-        report, _lines(api.decode(api.LifecyclePreview, report | ending)), is_json=is_json
-    )
+    echo_response(report, _lines(report), is_json=is_json)
+
+
+async def preview_rules(
+    client: api.Client, bucket: str, rules: object
+) -> tuple[dict[str, Any], Iterator[str]]:
+    """Return what rules in AWS's JSON would do now, as a report and as text."""
+    request = _read(BytesIO(json.dumps(rules).encode()))
+    report = await _scan(client, request | {"bucket": bucket, "samples": 5})
+    return report, _lines(report)
 
 
 def _read(file: BinaryIO) -> dict[str, Any]:
@@ -113,7 +121,8 @@ async def _scan(client: api.Client, request: dict[str, Any]) -> dict[str, Any]:
     return {"bucket": request["bucket"], "at": page.at, "scanned": scanned, "results": results}
 
 
-def _lines(report: api.LifecyclePreview) -> Iterator[str]:
+def _lines(totals: dict[str, Any]) -> Iterator[str]:
+    report = api.decode(api.LifecyclePreview, totals | {"includes_uploads": True, "next": None})
     at = report.at.replace(".000Z", "Z")
     for result in report.results:
         phrase, noun = _ACTIONS[result.action]

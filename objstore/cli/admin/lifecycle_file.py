@@ -11,13 +11,11 @@ from typing import Any, Final, NamedTuple
 from xml.parsers import expat
 
 from objstore.config.text import decode, name_odd_character, plain
-from objstore.s3.xml import escape_text
+from objstore.s3.aws_json import from_json, to_xml, unique_members
 
 __all__ = ["RuleFile", "read_rule_file"]
 
 _DECLARATION: Final = re.compile(r"^<\?xml[^>]*\?>")
-_NAME: Final = re.compile(r"[A-Za-z]{1,64}")
-_LISTS: Final = frozenset({"Rules", "Tags", "Transitions", "NoncurrentVersionTransitions"})
 _WRAPPERS: Final = ("LifecycleConfiguration", "config")
 """The input of `aws --cli-input-json`, and the output of `mc --json`."""
 _MINIMUM_SIZE: Final = "TransitionDefaultMinimumObjectSize"
@@ -40,7 +38,7 @@ def read_rule_file(data: bytes) -> RuleFile:
     try:
         if document.startswith("<"):
             return RuleFile(_checked_xml(document))
-        return _from_json(json.loads(document, object_pairs_hook=_unique_members))
+        return _from_json(json.loads(document, object_pairs_hook=unique_members))
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
     except json.JSONDecodeError as error:
@@ -59,15 +57,6 @@ def _checked_xml(document: str) -> str:
     return document
 
 
-def _unique_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    members: dict[str, Any] = {}
-    for name, value in pairs:
-        if name in members:
-            raise ValueError(f'"{name}" appears twice in one JSON object')
-        members[name] = value
-    return members
-
-
 def _from_json(document: Any) -> RuleFile:
     top = document if isinstance(document, dict) else {}
     inner = next((top[name] for name in _WRAPPERS if name in top), top)
@@ -77,20 +66,4 @@ def _from_json(document: Any) -> RuleFile:
         if isinstance(rule, dict) and rule.get("Filter") is None and rule.get("Prefix") is None:
             rule["Filter"] = {}  # mc omits an empty filter
     minimum_size = top.pop(_MINIMUM_SIZE, None)
-    return RuleFile(_element("LifecycleConfiguration", inner), minimum_size)
-
-
-def _element(name: str, value: Any) -> str:
-    if _NAME.fullmatch(name) is None:
-        raise ValueError(f'"{name}" is not part of a lifecycle configuration')
-    if value is None:
-        raise ValueError(f'"{name}" is null: give it a value or remove it')
-    if isinstance(value, list) != (name in _LISTS):
-        raise ValueError(f'"{name}" must {"" if name in _LISTS else "not "}be a list')
-    if isinstance(value, list):
-        return "".join([_element(name.removesuffix("s"), item) for item in value])
-    if isinstance(value, dict):
-        inner = "".join([_element(*member) for member in value.items()])
-    else:
-        inner = escape_text(value if isinstance(value, str) else json.dumps(value))
-    return f"<{name}>{inner}</{name}>"
+    return RuleFile(to_xml(from_json("LifecycleConfiguration", inner, "lifecycle")), minimum_size)

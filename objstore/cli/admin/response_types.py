@@ -25,6 +25,7 @@ from objstore.admin.rate_limits import RateLimits, SubjectLimit
 from objstore.admin.reports import AccessLogStatus, InventoryStatus, InventoryStatuses
 from objstore.admin.restores import DeletedKeys, Restore, RestoreWindowStatus
 from objstore.admin.scrub import ScrubPass, ScrubStatus, UnrecoverableObject, UnrecoverablePage
+from objstore.admin.setup import ExportedSetup, SetupResult
 from objstore.admin.shares import Shares, ShownShare
 from objstore.admin.snapshot_schedules import SnapshotSchedule, SnapshotSchedules
 from objstore.admin.snapshots import (

@@ -208,7 +208,9 @@ async def _private_server(
 ) -> AsyncIterator[tuple[Node, S3Endpoint]]:
     """Configured buckets are left to the real start, which does not change those that were imported."""
     listen = ListenSettings(console_address="")
-    private = replace(settings, workers=1, listen=listen, s3=replace(settings.s3, buckets=()))
+    private = replace(
+        settings, workers=1, listen=listen, s3=replace(settings.s3, buckets=(), setup_file=None)
+    )
     async with open_node(private, clock=SystemClock()) as node:
         await register_environment_targets(node.targets, targets, is_standalone=True)
         listener, sockets = Listener(node.app, listen), bind(Address("127.0.0.1", 0))

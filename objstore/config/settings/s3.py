@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
 
 from objstore.config.setting_table import Kind, per_node, shared
 
@@ -32,6 +33,11 @@ class S3Settings:
         "(read and list), `upload` (write and delete) or `public` (both). Existing buckets are not changed.",
         default=(),
         flag="--bucket",
+    )
+    setup_file: Path | None = per_node(  # noqa: RUF009 - it returns a field
+        Kind.PATH,
+        "A setup file with buckets, policies and users. If it has changed, it is applied before the server is ready.",
+        flag="--setup-file",
     )
     takes_acls: bool = shared(
         Kind.FLAG,

@@ -67,9 +67,11 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
         """Decode a Get, Put or Delete request. Only a Put has a value."""
         if request.method != "PUT":
             return Configuration(self, None)
-        root = document_of(document, self.root)
+        return Configuration(self, self.read(document_of(document, self.root)))
+
+    def read(self, root: Element) -> T | None:
         _check_lengths(root)
-        return Configuration(self, self.parse(root))
+        return self.parse(root)
 
     def encode(self, value: T | None, request: S3Request) -> Reply:
         """Encode the response to Get. Raises `missing`."""

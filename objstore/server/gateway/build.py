@@ -294,11 +294,6 @@ def _pipeline(
     """Return the S3 application, with the checks that precede some handlers."""
     handlers = services.handlers()
     handlers["get_object"] = fetches.counting(handlers["get_object"])
-    put = "set_bucket_configuration"
-    handlers[put] = services.lifecycle.completing(handlers[put])
-    handlers[put] = services.notifications.validating(handlers[put])
-    handlers[put] = services.access_logs.checking(handlers[put])
-    handlers[put] = services.replication_rules.saving(handlers[put])
     return Pipeline(
         edge,
         ensure_current=parts.ensure_current,

@@ -228,7 +228,14 @@ class Services:
                 f"{row.name} names handler {row.handler}, which {len(methods)} services have",
             )
             found[row.handler] = methods[0]
-        return self._locks.with_checks(self._merges.with_merges(found))
+        found = self._locks.with_checks(self._merges.with_merges(found))
+        put = self.notifications.validating(
+            self.lifecycle.completing(found["set_bucket_configuration"])
+        )
+        found["set_bucket_configuration"] = self.replication_rules.saving(
+            self.access_logs.checking(put)
+        )
+        return found
 
 
 async def _check_catalog(features: FeatureGate, data: bytes, bucket: str) -> None:

@@ -6,7 +6,7 @@ recognizes its own snapshots. Clients cannot create such names.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypeAlias
 
@@ -23,7 +23,7 @@ from objstore.model.versioned import RecordCodec
 from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import items_prefix
 
-__all__ = ["Schedule", "Schedules", "schedules_in"]
+__all__ = ["Schedule", "Schedules", "check_schedules", "schedules_in"]
 
 _SCHEDULES_MAX: Final = 10
 _FIRST_MONDAY: Final = 4 * MS_PER_DAY
@@ -88,6 +88,17 @@ def schedules_in(items: Sequence[Item]) -> tuple[Schedule, ...]:
     return () if item is None else _CODEC.decode(item.value)
 
 
+def check_schedules(schedules: Collection[Schedule]) -> None:
+    """Raise `InvalidArgument` unless one bucket can have all of them."""
+    if len(schedules) > _SCHEDULES_MAX:
+        raise InvalidArgument(f"A bucket can have up to {_SCHEDULES_MAX} schedules.")
+    if sum(one.keep + 1 for one in schedules) > SNAPSHOTS_MAX:
+        raise InvalidArgument(
+            f"A bucket can have up to {SNAPSHOTS_MAX:,} snapshots, and each schedule needs room for one more "
+            "than it keeps. Keep fewer."
+        )
+
+
 class Schedules:
     """Stores all schedules of a bucket in one item, which is deleted with the bucket. Its callers authorize the request."""
 
@@ -104,13 +115,7 @@ class Schedules:
         def change(schedules: _ByName) -> None:
             old = schedules.get(new.name, new)
             schedules[new.name] = replace(old, keep=new.keep) if old.every_s == new.every_s else new
-            if len(schedules) > _SCHEDULES_MAX:
-                raise InvalidArgument(f"A bucket can have up to {_SCHEDULES_MAX} schedules.")
-            if sum(one.keep + 1 for one in schedules.values()) > SNAPSHOTS_MAX:
-                raise InvalidArgument(
-                    f"A bucket can have up to {SNAPSHOTS_MAX:,} snapshots, and each schedule needs room for one more "
-                    "than it keeps. Keep fewer."
-                )
+            check_schedules(schedules.values())
 
         if not bucket.has_snapshots:
             change({})  # Only a valid schedule may raise the feature level.

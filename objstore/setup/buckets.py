@@ -1,0 +1,207 @@
+"""The planner for buckets. It changes only the settings that the file declares, or has declared before."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import asdict, replace
+
+from objstore.iam.principals import PrincipalIds
+from objstore.model.errors import NoSuchBucket
+from objstore.model.names import BucketId, BucketName, is_bucket_name
+from objstore.model.objects import BucketRecord
+from objstore.policy.document import compile_bucket_policy, require_supported
+from objstore.s3.configurations import KINDS
+from objstore.s3.inputs import CreateBucketInput
+from objstore.service.pitr.records import RestoreRecords
+from objstore.setup import schema
+from objstore.setup.bucket_settings import SETTINGS, Field, Setting, read_setting, show_settings
+from objstore.setup.plan import Plan, SetupChange, SetupDifference, Stage, Step, differences
+from objstore.setup.records import Records
+from objstore.setup.store import Store
+
+_KEPT: Final = frozenset({"versioning", "object_lock", "restore_window"})
+"""These stay when they leave the file. They cannot be removed, or their removal deletes data."""
+_NEED_VERSIONING: Final = ("object_lock", "replication")
+_NEED_BUCKETS: Final = ("logging", "inventory")
+
+
+class BucketPlanner:
+    """`identities` are the planned ones, which a bucket policy may name before they exist."""
+
+    def __init__(
+        self, store: Store, buckets: dict[str, schema.Bucket], plan: Plan, identities: Records
+    ) -> None:
+        self._store, self._buckets, self._plan = store, buckets, plan
+        self._principals = PrincipalIds(store.directory, planned=identities.find)
+
+    async def plan(self) -> None:
+        plan = self._plan
+        plan.declared["buckets"] = set(self._buckets)
+        for name in sorted(plan.owned.get("buckets", set()) - self._buckets.keys()):
+            plan.notes.append(
+                f"The bucket {name} has left the file. It stays, with its objects, its policy and its other settings."
+            )
+        for name, declared in self._buckets.items():
+            with plan.problems.at(f"buckets.{name}"):
+                await self._compare(name, declared)
+            await asyncio.sleep(0)
+
+    async def _compare(self, name: str, declared: schema.Bucket) -> None:
+        stored, blank = await self._find(name), self._blank(name)
+        bucket, new = stored or blank, self._parse(f"buckets.{name}", declared)
+        old = {key: await read_setting(self._store, stored, key) for key in new} if stored else {}
+        found = differences(show_settings(old), show_settings(new))
+        names = {one.name for one in found}
+        changed = {key: value for key, value in new.items() if key in names}
+        fields = {
+            row.name: value or getattr(blank, row.name)
+            for key, value in changed.items()
+            if isinstance(row := SETTINGS[key], Field)
+        }
+        for key, value in changed.items():
+            with self._plan.problems.at(f"buckets.{name}.{key}"):
+                await self._check(bucket, key, old.get(key), value)
+        if names & {"versioning", *_NEED_VERSIONING}:
+            await self._check_versioning(stored, new)
+        with self._plan.problems.at(f"buckets.{name}.policy"):
+            if "policy" in new:
+                fields["policy_ids"] = ids = await self._bind(
+                    replace(bucket, **fields), is_new="policy" in names
+                )
+                if "policy" not in names and ids != bucket.policy_ids:
+                    found.append(
+                        SetupDifference("policy principals", dict(bucket.policy_ids), dict(ids))
+                    )
+        if found or not stored:
+            self._plan.changes.append(
+                SetupChange("update" if stored else "create", "buckets", name, found)
+            )
+            self._add_steps(bucket, fields, changed, is_new=not stored)
+
+    async def _find(self, name: str) -> BucketRecord | None:
+        bucket = await self._store.registry.find(name)
+        if bucket is None and not is_bucket_name(name):
+            raise ValueError(
+                "a bucket name has 3 to 63 lowercase letters, digits, hyphens or periods, and no reserved form"
+            )
+        if bucket and bucket.owner != self._store.root.identity.canonical_id:
+            raise ValueError(f"the bucket {name} belongs to another account")
+        return bucket
+
+    def _blank(self, name: str) -> BucketRecord:
+        root, now = self._store.root.identity, self._store.directory.now()
+        return BucketRecord(
+            BucketName(name), BucketId(b""), root.canonical_id, root.account_id, now, ""
+        )
+
+    def _parse(self, place: str, declared: schema.Bucket) -> dict[str, Any]:
+        """Return the wanted value of each setting that the file controls. None removes one."""
+        plan, new = self._plan, {}
+        given = {key: value for key, value in asdict(declared).items() if value is not None}
+        plan.declared[place], dropped = set(given), plan.owned.get(place, set()) - given.keys()
+        plan.notes += [
+            f"{place}.{key} has left the file, and stays as it is."
+            for key in sorted(dropped & _KEPT)
+        ]
+        for key in filter((given.keys() | dropped - _KEPT).__contains__, SETTINGS):
+            with plan.problems.at(f"{place}.{key}"):
+                new[key] = None if given.get(key, {}) == {} else SETTINGS[key].parse(given[key])
+        return new
+
+    # --- the checks of the writes, made in advance
+
+    async def _bind(self, bucket: BucketRecord, *, is_new: bool) -> tuple[tuple[str, str], ...]:
+        """Return the IDs of the principals in a bucket's policy."""
+        if not bucket.policy:
+            return ()
+        policy, block = (
+            compile_bucket_policy(bucket.policy, bucket.name),
+            bucket.public_access_block,
+        )
+        if is_new and require_supported(policy).is_public and block and block.block_public_policy:
+            raise ValueError("it is public, but public_access_block has BlockPublicPolicy")
+        return await self._principals.of(policy, bucket.owner)
+
+    async def _check_versioning(self, stored: BucketRecord | None, new: dict[str, Any]) -> None:
+        keys = ("versioning", *_NEED_VERSIONING)
+        result = {
+            key: stored and await read_setting(self._store, stored, key) for key in keys
+        } | new
+        for key in _NEED_VERSIONING:
+            if result[key] and result["versioning"] != "Enabled":
+                raise ValueError(f'{key} needs versioning = "Enabled"')
+
+    async def _check(self, bucket: BucketRecord, key: str, old: Any, new: Any) -> None:
+        if key == "restore_window" and (new or 0) < (old or 0):
+            running = await RestoreRecords(self._store.control).running()
+            if any(run.bucket_id == bucket.bucket_id and run.ended is None for run, _ in running):
+                raise ValueError(
+                    "it cannot be shortened during a restore: wait for it, or cancel it"
+                )
+        elif key == "object_lock" and not new:
+            raise ValueError("object lock cannot be disabled")
+        elif key in ("notification", "replication") and new:
+            await self._check_targets(bucket.name, key, new.rules)
+        elif key in _NEED_BUCKETS and new:
+            for name in (
+                [new.target_bucket] if key == "logging" else [one.bucket for one in new.values()]
+            ):
+                if name not in self._buckets and not await self._store.registry.find(name):
+                    raise ValueError(f"it needs the bucket {name}: declare it in buckets")
+        elif new and (kind := KINDS.get(key.replace("_controls", "Controls"))) and kind.validate:
+            kind.validate(new, bucket)
+
+    async def _check_targets(self, bucket: str, key: str, rules: Any) -> None:
+        for rule in rules:
+            if key == "notification":
+                target = await self._store.targets.resolve(name := rule.arn, bucket)
+                fits = target and target.takes_events
+            else:
+                name, _, remote = rule.destination.partition("/")
+                target = await self._store.targets.find(name)
+                fits = (
+                    target
+                    and target.kind == "s3"
+                    and target.allows(bucket)
+                    and target.reaches(remote)
+                )
+                fits = fits or not rule.is_enabled
+            if not fits:
+                raise ValueError(
+                    f"there is no target {name} that it may use: add one with `objstore-node target add`"
+                )
+
+    # --- writes
+
+    def _add_steps(
+        self, bucket: BucketRecord, fields: dict[str, Any], changed: dict[str, Any], *, is_new: bool
+    ) -> None:
+        steps, place = self._plan.steps, f"buckets.{bucket.name}"
+        if is_new or replace(bucket, **fields) != bucket:
+            write = self._create if is_new else self._store.registry.update
+            steps.append(Step(Stage.BUCKETS, place, partial(write, bucket, **fields)))
+        for key, value in sorted(changed.items(), key=lambda item: item[1] == "Suspended"):
+            if isinstance(row := SETTINGS[key], Setting):
+                is_late = not value or value == "Suspended" or key in _NEED_BUCKETS
+                stage = Stage.FINISH if is_late else Stage.BUCKETS if is_new else Stage.CONFIGURE
+                steps.append(
+                    Step(stage, f"{place}.{key}", partial(self._write, bucket.name, row, value))
+                )
+
+    async def _create(self, blank: BucketRecord, **fields: Any) -> None:
+        request = CreateBucketInput(blank.name, tags=fields.get("tags", ()))
+        await self._store.buckets.create_bucket(self._store.call(blank), request, **fields)
+        bucket = await self._current(blank.name)
+        if replace(bucket, **fields) != bucket:  # A client has created it meanwhile.
+            await self._store.registry.update(bucket, **fields)
+
+    async def _write(self, name: str, row: Setting, value: Any) -> None:
+        await row.write(self._store, await self._current(name), value)
+
+    async def _current(self, name: str) -> BucketRecord:
+        if (bucket := await self._store.registry.find(name)) is None:
+            raise NoSuchBucket(bucket_name=name)
+        return bucket

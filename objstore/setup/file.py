@@ -1,0 +1,190 @@
+"""Reading of a setup file in TOML or JSON, with the documents and secrets that it refers to."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import tomllib
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from functools import cache, partial
+from pathlib import Path
+from types import NoneType
+from typing import Any, Final, Literal, get_args, get_origin
+
+import msgspec
+
+from objstore.config.sources import first_line
+from objstore.config.text import decode, name_odd_character, plain, unquoted
+from objstore.s3.aws_json import unique_members
+from objstore.setup.problems import Problems, SetupError
+from objstore.setup.schema import Document, SecretSource, SetupFile
+
+__all__ = ["Setup", "SetupError", "decode_setup", "load_setup", "parse_setup"]
+
+_BYTES_MAX: Final = 16 * 1024 * 1024
+_VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_SECRET_FORMS: Final = (
+    'write either { env = "VARIABLE" } or { file = "PATH" }, not the secret itself'  # noqa: S105 - a message
+)
+
+
+@dataclass(frozen=True)
+class Setup:
+    """A file whose documents are all tables, and the secrets of its access keys."""
+
+    file: SetupFile
+    secrets: dict[str, str] = field(repr=False)
+
+    def credentials(self) -> dict[str, tuple[str, str]]:
+        """Return the access key and the secret key of each user and service account that has a `secret_key`."""
+        found: dict[str, tuple[str, str]] = {}
+        for _, name, key in self.file.key_pairs():
+            if key.secret_key:
+                found.setdefault(name, (key.access_key, self.secrets[key.access_key]))
+        return found
+
+    def encode(self) -> str:
+        """Return the form for the admin API, with the secrets. Compression fits thousands of users into one request."""
+        return base64.b64encode(zlib.compress(msgspec.json.encode(self))).decode()
+
+
+def decode_setup(text: str) -> Setup:
+    try:
+        data = zlib.decompressobj().decompress(base64.b64decode(text), _BYTES_MAX)
+        return msgspec.json.decode(data, type=Setup)
+    except (ValueError, zlib.error, msgspec.DecodeError, RecursionError) as error:
+        raise SetupError(f"the server's release cannot read the setup: {error}") from None
+
+
+def load_setup(path: Path | str, read_secret: Callable[[SecretSource], str] | None = None) -> Setup:
+    """Raises `SetupError`. `read_secret` replaces the reading of variables and secret files."""
+    folder, problems, secrets = Path(path).parent, Problems(), {}
+    read_secret = read_secret or partial(_read_secret, folder)
+    with problems.at(str(path)):
+        file = parse_setup(_read(Path(path)), lambda name: _read(folder / name))
+        for section, name, key in file.key_pairs():
+            with problems.at(f"{section}.{name}.secret_key"):
+                if key.secret_key:
+                    secrets[key.access_key] = _printable(read_secret(key.secret_key))
+    problems.require_none()
+    return Setup(file, secrets)
+
+
+def parse_setup(text: str, read: Callable[[str], str]) -> SetupFile:
+    """Raises `ValueError` for the file as a whole, and `SetupError` for its parts. `read` returns the text of a named file."""
+    syntax = _parse(text, is_json=plain(text).startswith("{"))
+    reader = _Reader(read)
+    file: SetupFile = reader.convert(syntax, SetupFile, "")
+    reader.problems.require_none()
+    if file == SetupFile(schema=file.schema):
+        raise ValueError("the file declares nothing")
+    msgspec.json.encode(file)  # Raises for an escape that is half of a surrogate pair.
+    return file
+
+
+class _Reader:
+    """Walks a file along its types. msgspec alone would stop at the first error, and would not name the bucket or user."""
+
+    def __init__(self, read: Callable[[str], str]) -> None:
+        self._read = read
+        self.problems = Problems()
+
+    def convert(self, value: Any, kind: Any, place: str) -> Any:
+        """Return the value as its type, or None after recording a problem."""
+        if NoneType in get_args(kind):  # An omitted value is None, but the file cannot say null.
+            kind = get_args(kind)[0]
+        with self.problems.at(place or "the top level"):
+            if kind == Document:
+                return self._document(value)
+            if kind == list[Document]:
+                return [self._document(one) for one in _checked(value, list)]
+            if kind is SecretSource and not isinstance(value, dict):
+                raise ValueError(_SECRET_FORMS)
+            if hasattr(kind, "__struct_fields__"):
+                return self._table(_checked(value, dict), kind, place and f"{place}.")
+            if get_origin(kind) is dict:
+                items, inner = _checked(value, dict).items(), get_args(kind)[1]
+                return {name: self.convert(one, inner, f"{place}.{name}") for name, one in items}
+            return _checked(value, kind)
+
+    def _table(self, table: dict[str, Any], kind: Any, prefix: str) -> Any:
+        fields, values = _fields(kind), {}
+        for name, value in table.items():
+            with self.problems.at(prefix + name):
+                if name not in fields:
+                    choices = get_close_matches(name, fields, 1) or fields
+                    raise ValueError(f"unknown name; use {', '.join(choices)}")
+                values[fields[name].name] = self.convert(value, fields[name].type, prefix + name)
+        if missing := [name for name, one in fields.items() if one.required and name not in table]:
+            raise ValueError(f"it needs {' and '.join(missing)}")
+        return kind(**values)
+
+    def _document(self, value: Any) -> Any:
+        if isinstance(value, dict) and value.keys() == {"file"}:
+            value = self._read(_checked(value["file"], str))
+        if isinstance(value, str):
+            if not plain(value).startswith("{"):
+                raise ValueError('expected AWS\'s JSON, as a table, a string or { file = "PATH" }')
+            value = _parse(value, is_json=True)
+        return msgspec.to_builtins(_checked(value, dict))  # TOML's dates become text.
+
+
+@cache
+def _fields(kind: Any) -> dict[str, msgspec.structs.FieldInfo]:
+    return {one.encode_name: one for one in msgspec.structs.fields(kind)}
+
+
+def _checked(value: Any, kind: Any) -> Any:
+    if get_origin(kind) is Literal and value not in get_args(kind):
+        raise ValueError(f"expected {' or '.join(map(json.dumps, get_args(kind)))}")
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error).replace("`object`", "a table").replace("`", "")) from None
+
+
+def _parse(text: str, *, is_json: bool) -> Any:
+    try:
+        return (
+            json.loads(text, object_pairs_hook=unique_members) if is_json else tomllib.loads(text)
+        )
+    except (json.JSONDecodeError, tomllib.TOMLDecodeError) as error:
+        line = re.search(r"line (\d+)", str(error))
+        hint = name_odd_character(text, int(line[1])) if line else ""
+        raise ValueError(f"invalid {'JSON' if is_json else 'TOML'}: {error}{hint}") from None
+
+
+def _read(path: Path) -> str:
+    try:
+        with path.open("rb") as file:
+            data = file.read(_BYTES_MAX + 1)
+    except OSError as error:
+        raise ValueError(f"cannot read {path}: {error.strerror}") from None
+    if len(data) > _BYTES_MAX:
+        raise ValueError(f"{path} is larger than 16 MiB")
+    return decode(data)
+
+
+def _read_secret(folder: Path, source: SecretSource) -> str:
+    if source.file and not source.env:
+        return first_line(str(folder / os.path.expanduser(source.file)))  # noqa: PTH111 - it does not raise
+    if source.file or not _VARIABLE.fullmatch(source.env):
+        raise ValueError(_SECRET_FORMS)
+    if not (secret := plain(os.environ.get(source.env, ""))):
+        raise ValueError(f"the variable {source.env} is not set, or is empty")
+    if secret != unquoted(secret):
+        raise ValueError(
+            f"the value of {source.env} is in quotes: remove them, or use a file if they are part of the secret"
+        )
+    return secret
+
+
+def _printable(secret: str) -> str:
+    if not secret.isprintable():
+        raise ValueError("the secret has a control character, or is not UTF-8")
+    return secret

@@ -1,0 +1,84 @@
+"""A plan: how a store differs from a setup file, and the writes that remove the differences. Planning only reads.
+
+The control store changes one record at a time, and a mix of old and new records can allow what neither file does, as when a Deny
+moves to another policy. So each changed identity is first narrowed to what both files allow. Until the bucket policies change,
+access is therefore within the old file's, and afterwards within the new file's, wherever the run stops.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from enum import IntEnum, auto
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from objstore.setup.problems import Problems
+
+Owned: TypeAlias = dict[str, set[str]]
+"""What a file declares: the names in each section, and the settings of each `buckets.NAME`."""
+KeyPair: TypeAlias = tuple[str, str]
+
+
+class Stage(IntEnum):
+    """The order of writes."""
+
+    REVOKE = auto()
+    CONFIGURE = auto()
+    NARROW = auto()
+    BUCKETS = auto()
+    GRANT = auto()
+    FINISH = auto()
+    """Removals of settings, and settings that depend on other buckets."""
+
+
+class Step(NamedTuple):
+    """One write, and the keys that it makes valid."""
+
+    stage: Stage
+    place: str
+    write: Callable[[], Awaitable[object]]
+    keys: frozenset[KeyPair] = frozenset()
+
+
+class SetupDifference(Struct, frozen=True):
+    """One value in the store and in the file, in the file's notation. Null if it is absent or has its default."""
+
+    name: str
+    old: Any
+    new: Any
+
+
+class SetupChange(Struct, frozen=True):
+    """A bucket or identity that differs from the file."""
+
+    action: Literal["create", "update", "remove"]
+    section: str
+    name: str
+    differences: list[SetupDifference]
+
+
+@dataclass
+class Plan:
+    """The planners of identities and buckets add to it."""
+
+    owned: Owned
+    """What earlier files declared."""
+    problems: Problems = field(default_factory=Problems)
+    declared: Owned = field(default_factory=dict)
+    changes: list[SetupChange] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    steps: list[Step] = field(default_factory=list)
+    stored_keys: dict[KeyPair, bool] = field(default_factory=dict)
+    """The present keys of the declared and removed identities, and whether each is active."""
+
+    def ordered_steps(self) -> list[Step]:
+        is_atomic = sum(step.stage in (Stage.BUCKETS, Stage.GRANT) for step in self.steps) == 1
+        steps = [step for step in self.steps if not (is_atomic and step.stage is Stage.NARROW)]
+        return sorted(steps, key=lambda step: step.stage)
+
+
+def differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[SetupDifference]:
+    pairs = (SetupDifference(name, old.get(name), new.get(name)) for name in {**old, **new})
+    return [pair for pair in pairs if pair.old != pair.new]
