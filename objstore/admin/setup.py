@@ -10,7 +10,7 @@ import msgspec
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.setup.export import export_setup
 from objstore.setup.file import SetupError, decode_setup
 from objstore.setup.plan import SetupChange
@@ -48,6 +48,8 @@ def setup_operations(runner: SetupRunner) -> Iterator[Operation]:
             )
         except SetupError as error:
             raise ConsoleError(400, "InvalidSetup", "\n".join(error.causes)) from error
+        except UpgradeIncomplete:
+            raise
         except ObjstoreError as error:
             raise ConsoleError(409, "SetupIncomplete", failure_of(error)) from error
         return SetupResult(plan.changes, plan.notes)

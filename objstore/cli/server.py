@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from objstore.model.instant import Clock
     from objstore.observability.health import Readiness
     from objstore.server.node import Node
+    from objstore.service.targets import TargetRegistry
 
 __all__ = ["Translation", "open_translated", "server", "translate"]
 
@@ -255,13 +256,17 @@ async def open_translated(
     from objstore.server.environment_targets import register_environment_targets  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
 
+    lines: list[str] = []
+
+    async def register(registry: TargetRegistry) -> None:
+        targets, is_alone = translation.targets, not settings.cluster.join
+        lines.extend(await register_environment_targets(registry, targets, is_standalone=is_alone))
+
     async with AsyncExitStack() as stack:
         file = translation.derived_secret_file
         with nullcontext() if file is None else _derived_secret(file, settings):
-            node = await stack.enter_async_context(open_node(settings, readiness, clock=clock))
-        lines = await register_environment_targets(
-            node.targets, translation.targets, is_standalone=not settings.cluster.join
-        )
+            opening = open_node(settings, readiness, clock=clock, add_targets=register)
+            node = await stack.enter_async_context(opening)
         lines += translation.notices
         lines += _banner_lines(settings, translation.ignored, node.offline_count)
         # Newer MinIO releases print their banner to standard error, and test harnesses wait for it there.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -111,6 +111,7 @@ async def open_node(
     clock: Clock,
     mode: Mode = Mode.SERVER,
     setup: Setup | None = None,
+    add_targets: Callable[[TargetRegistry], Awaitable[None]] | None = None,
 ) -> AsyncIterator[Node]:
     """Keep a node open for the length of the block. `readiness` shows the progress of its start. Raises `StartupError`."""
     require_sound_table()
@@ -153,7 +154,9 @@ async def open_node(
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
         load = await _node_load(process, backend, path, workers)
-        applied = await _apply_setup(backend, path, setup)
+        if add_targets:  # The setup may refer to them.
+            await add_targets(path.gateway.services.targets)
+        applied = await _apply_setup(process, backend, path, setup)
         await _start_jobs(process, runner, scrub, backend)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
@@ -185,12 +188,14 @@ def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
     return load_setup(settings.s3.setup_file)
 
 
-async def _apply_setup(backend: Backend, path: RequestPath, setup: Setup | None) -> list[str]:
+async def _apply_setup(
+    process: Process, backend: Backend, path: RequestPath, setup: Setup | None
+) -> list[str]:
     if setup is None:
         return []
     from objstore.server.setup import apply_at_start
 
-    return [await apply_at_start(backend, path, setup)]
+    return [await apply_at_start(process, backend, path, setup)]
 
 
 def _corrected(clock: Clock) -> Clock:

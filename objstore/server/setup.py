@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from functools import partial
 
 import structlog
 
 from objstore.admin.principal import AdminPrincipal
+from objstore.cluster.control.keys import SETUP_KEY
+from objstore.cluster.control.view import ControlView
 from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.model.objects import BucketRecord
 from objstore.model.plural import counted
@@ -14,12 +17,12 @@ from objstore.model.startup import StartupError
 from objstore.server.backends.interface import Backend
 from objstore.server.initial_buckets import retrying
 from objstore.server.jobs import restore_windows
-from objstore.server.request_path import RequestPath
+from objstore.server.request_path import Process, RequestPath
 from objstore.service.permits import Permits
 from objstore.service.ports import Call
 from objstore.service.snapshots.schedules import Schedules
 from objstore.setup.file import Setup
-from objstore.setup.runner import OutdatedSetup, SetupRunner, failure_of
+from objstore.setup.runner import OutdatedSetup, RevokedKey, SetupRunner, failure_of
 from objstore.setup.store import Store
 
 __all__ = ["apply_at_start", "setup_runner"]
@@ -56,7 +59,9 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
     return SetupRunner(store, "" if backend.peers is None else backend.peers.address)
 
 
-async def apply_at_start(backend: Backend, path: RequestPath, setup: Setup) -> str:
+async def apply_at_start(
+    process: Process, backend: Backend, path: RequestPath, setup: Setup
+) -> str:
     """Return a line for the banner. An outdated file does not stop the start, because a cluster needs its nodes."""
     path.readiness.step = "applying the setup file"
     try:
@@ -64,6 +69,12 @@ async def apply_at_start(backend: Backend, path: RequestPath, setup: Setup) -> s
     except (OutdatedSetup, UpgradeIncomplete) as error:
         step = "update this node's file, or run `objstore-node apply` if the file is right"
         _log.warning("setup_file_not_applied", cause=str(error), next_step=step)
+        if isinstance(error, RevokedKey):
+            await _warn_until_next_run(
+                process,
+                backend,
+                f"the setup file was not applied, because it has a revoked key; {step}",
+            )
         return f"NOT APPLIED   the setup file: {error}; {step}"
     except ObjstoreError as error:
         cause = f"the setup file was not applied completely: {failure_of(error)}"
@@ -75,3 +86,13 @@ async def apply_at_start(backend: Backend, path: RequestPath, setup: Setup) -> s
     return " ".join(
         [f"Setup file    applied with {counted(len(plan.changes), 'change')}.", *plan.notes]
     )
+
+
+async def _warn_until_next_run(process: Process, backend: Backend, text: str) -> None:
+    view = ControlView(
+        backend.control, SETUP_KEY, jitter=random.SystemRandom(), on_change=lambda _: None
+    )
+    await process.start(view.follow)
+    await view.loaded.wait()
+    last = view.get(SETUP_KEY)
+    process.readiness.add_notice("setup", lambda: text if view.get(SETUP_KEY) == last else "")

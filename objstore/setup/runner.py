@@ -19,6 +19,10 @@ class OutdatedSetup(Exception):
     """A server does not apply this file at its start. The message says why."""
 
 
+class RevokedKey(OutdatedSetup):
+    """The file may be new, so that an operator expects its other changes."""
+
+
 class SetupRunner:
     """Its methods raise `SetupError` before any change. A failed write raises its own error, which `failure_of` describes."""
 
@@ -51,7 +55,7 @@ class SetupRunner:
             for place, pair in ((step.place, pair) for step in plan.steps for pair in step.keys):
                 is_known = pair in plan.stored_keys or await self._ledger.has_had(pair)
                 if is_known and not plan.stored_keys.get(pair):
-                    raise OutdatedSetup(f"it would restore a revoked key of {place}")
+                    raise RevokedKey(f"it would restore a revoked key of {place}")
             plan.problems.require_none()
             await self._run(setup, plan, is_from_start=True)
         return plan

@@ -280,7 +280,8 @@ def test_an_export_builds_a_store_with_the_same_export(opener, tmp_path, closed_
             await api(web, "POST targets", name="hook", kind="webhook", url=url)
             await api(
                 web,
-                "POST targets", name="site",
+                "POST targets",
+                name="site",
                 kind="s3",
                 url=url,
                 options={"access_key": "a", "secret_key": "b"},
@@ -358,6 +359,7 @@ def test_a_start_never_restores_a_revoked_key(settings_of, tmp_path, drives):
                     for n in "12"
                     if await works(web, name, f"secret-{n}")
                 ]
+                assert ("setup" in node.readiness.notices()) == ("revoked" in node.notices[-1])
                 if then:
                     await then(web)
                 return " ".join(valid), node.notices[-1].startswith("NOT APPLIED")

@@ -359,6 +359,10 @@ class AdminClient:
             response = json.loads(text)
         except ValueError as error:
             raise RequestError(str(status), _NOT_OBJSTORE) from error
+        if status == http.client.SERVICE_UNAVAILABLE and "code" not in response:  # from a worker
+            raise RequestError(
+                "ServiceUnavailable", "The server's main process did not respond in time."
+            )
         if status >= http.client.BAD_REQUEST:
             is_too_old = any(
                 f"unknown field `{name}`" in response["message"] for name in document or ()

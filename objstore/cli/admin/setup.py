@@ -32,6 +32,7 @@ _NEXT_STEPS: Final = {
     "InvalidSetup": "correct the setup file, and try again",
     "EntityTooLarge": "declare less, or give the file to the server with the setting setup_file",
     "AccessDenied": "use the root keys",
+    "UpgradeIncomplete": "repeat the command after the upgrade",
     "NoSuchPath": "upgrade the server, whose release has no setup files",
 }
 """For the errors that precede any change."""
@@ -91,9 +92,12 @@ async def _send(
     result, lines, previews = api.decode(api.SetupResult, report), [], []
     for change in result.changes:
         lines.append(f"{change.action} {change.section}.{change.name}")
-        for one in change.differences if change.action == "update" else ():
+        is_update = change.action == "update"
+        for one in (
+            change.differences if is_update or (dry_run and change.action == "create") else ()
+        ):
             lines += _difference(one.name, one.old, one.new)
-            if dry_run and one.name == "lifecycle" and one.new:
+            if dry_run and is_update and one.name == "lifecycle" and one.new:
                 preview, text = await preview_rules(client, change.name, one.new)
                 previews.append(preview)
                 lines += [f"    {line}" for line in text]
