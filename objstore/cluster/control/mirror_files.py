@@ -12,9 +12,10 @@ from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from time import monotonic
-from typing import TypeVar
+from typing import Final, TypeVar, cast
 
 import apsw
+from msgspec.msgpack import encode
 
 from objstore import timeouts
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
@@ -23,11 +24,14 @@ from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
-from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
+from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten, Unavailable
 
 __all__ = ["MirrorFiles"]
 
 T = TypeVar("T")
+
+_CACHED_MAX: Final = 128
+_CACHED_BYTES_MAX: Final = 4096
 
 
 class MirrorFiles:
@@ -40,6 +44,8 @@ class MirrorFiles:
         self._copies: dict[Path, ControlReplica] = {}
         self._writing_since_s = inf
         self._reads_copy = False
+        self._results: dict[object, object] | None = None
+        """Small results since the last write, which periodic jobs ask for again. None while the file may be changing."""
 
     def close(self) -> None:
         self.reader.close()
@@ -91,7 +97,24 @@ class MirrorFiles:
         return "" if item is None else item.value.decode()
 
     def get(self, key: str) -> Item | None:
-        return self.read(lambda reader: reader.get(key))
+        return self._cached(key, lambda reader: reader.get(key))
+
+    def revision(self) -> int:
+        return self._cached(None, ControlReader.revision)
+
+    def items(self, prefix: str, after: str, limit: int) -> Sequence[Item]:
+        name = prefix, after, limit
+        return self._cached(name, lambda reader: reader.list(prefix, after=after, limit=limit))[:]
+
+    def _cached(self, name: object, query: Callable[[ControlReader], T]) -> T:
+        if (results := self._results) is None:
+            return self.read(query)
+        if name in results:
+            return cast("T", results[name])
+        result = self.read(query)
+        if len(results) < _CACHED_MAX and len(encode((name, result))) <= _CACHED_BYTES_MAX:
+            results[name] = result
+        return result
 
     def sessions(self) -> dict[str, int]:
         return {item.key: item.revision for item in self.reader.list(SESSIONS, after="", limit=0)}
@@ -136,7 +159,7 @@ class MirrorFiles:
     async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
         if self._reads_copy:
             raise DriveUnavailable("the mirror's drive has failed")
-        self._writing_since_s = monotonic()
+        self._writing_since_s, self._results = monotonic(), None
         try:
             await write(self._replica)
         except asyncio.CancelledError:
@@ -144,6 +167,7 @@ class MirrorFiles:
             raise
         finally:
             self._writing_since_s = inf
+        self._results = {}
         self._copy(write)
 
     def _copy(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
@@ -164,9 +188,14 @@ class MirrorFiles:
         replica = self._copies[path] = await asyncio.to_thread(_open, path)
         replica.load_dump(known.items, known.revision)
 
-    async def move_to(self, path: Path, fetch: Callable[[], Awaitable[ControlDump]]) -> None:
-        """Make `path` the first file. If no file is readable, it gets what `fetch` returns."""
-        known = await self._readable() or await fetch()
+    async def move_to(
+        self, path: Path, fetch: Callable[[], Awaitable[ControlDump]], reached: Position
+    ) -> None:
+        """Make `path` the first file. If no file is readable, it gets what `fetch` returns, unless that is before `reached`."""
+        self._results = None
+        known = await self._readable() or _reopened([path, self._path], reached)
+        if known is None and _is_before(known := await fetch(), reached):
+            raise Unavailable("the mirror cannot be read, and etcd lacks some of its changes")
         is_open = path in self._copies
         replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)
         try:
@@ -191,6 +220,23 @@ class MirrorFiles:
         with suppress(apsw.Error, CorruptRecord):
             return self.dump()
         return None
+
+
+def _reopened(paths: Sequence[Path], reached: Position) -> ControlDump | None:
+    """Read a file whose drive has failed and returned, if it is still complete."""
+    for path in paths:
+        with suppress(apsw.Error, CorruptRecord, OSError), closing(ControlReader(path)) as reader:
+            if reached.revision and not _is_before(found := _dump(reader), reached):
+                return found
+    return None
+
+
+def _is_before(dump: ControlDump, reached: Position) -> bool:
+    """An etcd that is still being filled has no history, and so is before every mirror that has one."""
+    if not dump.has_history:
+        return reached.revision > 0
+    repairs = sum(key.startswith(REPAIRS) for key in dump.items)
+    return (dump.recoveries, repairs, dump.revision) < reached.order
 
 
 def _dump(reader: ControlReader) -> ControlDump:
