@@ -19,6 +19,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
+from objstore.setup.ledger import is_unfinished
 
 if TYPE_CHECKING:
     from objstore.membership.health.report import HealthReport
@@ -68,7 +69,7 @@ class HealthMonitor(Job):
             checks = type(checks)(
                 problems=checks.problems, nodes=checks.nodes, fault_tolerance=tolerance
             )
-        problems = {**checks.problems, "the background jobs": self._jobs}
+        problems = {**checks.problems, "the background jobs": self._jobs, "the setup": self._setup}
         for name in self._readiness.private_notices:
             problems[f"the notices on {name}"] = partial(self._notices, name)
         report = await replace(checks, problems=problems, healing=self._healing).report()
@@ -99,6 +100,12 @@ class HealthMonitor(Job):
             text = f"background jobs are failing: {failing}. `objstore-node job list` shows why"
             problems.append(Problem(name="jobs", text=text))
         return problems
+
+    async def _setup(self) -> list[Problem]:
+        text = "a setup file is only partly applied. If no run is in progress, repeat `objstore-node apply FILE`"
+        return (
+            [Problem(name="setup", text=text)] if await is_unfinished(self._backend.control) else []
+        )
 
     async def _healing(self) -> HealingStatus:
         # Listing drops the objects that were just deleted, which must not be reported as lost.

@@ -122,20 +122,7 @@ async def open_node(
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness, mode)
         backend = await _open_store(process, settings)
-        ids = await new_ids(in_service(backend.directories), clock)
-        repairer = Repairer(backend.job_catalog, ids, clock)
-        guard = await _open_clock_guard(process, backend)
-        path = await open_request_path(
-            process,
-            backend,
-            ids=ids,
-            on_damage=repairer.report_damage,
-            cluster_id=backend.directories.cluster_id,
-            host_id=_host_id(backend),
-            trusted_time=guard.read,
-            propagate=partial(skip_at_startup, readiness),
-        )
-        repairer.serve(path.data)
+        path, repairer, guard = await _open_path(process, backend)
         folders = await _prepare_store(process, path, backend)
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
@@ -178,6 +165,26 @@ async def open_node(
             clock,
             backend.control,
         )
+
+
+async def _open_path(
+    process: Process, backend: Backend
+) -> tuple[RequestPath, Repairer, ClockGuard]:
+    ids = await new_ids(in_service(backend.directories), process.clock)
+    repairer = Repairer(backend.job_catalog, ids, process.clock)
+    guard = await _open_clock_guard(process, backend)
+    path = await open_request_path(
+        process,
+        backend,
+        ids=ids,
+        on_damage=repairer.report_damage,
+        cluster_id=backend.directories.cluster_id,
+        host_id=_host_id(backend),
+        trusted_time=guard.read,
+        propagate=partial(skip_at_startup, process.readiness),
+    )
+    repairer.serve(path.data)
+    return path, repairer, guard
 
 
 def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:

@@ -6,6 +6,7 @@ import random
 from functools import partial
 
 import structlog
+from msgspec.structs import replace
 
 from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.control.keys import SETUP_KEY
@@ -22,7 +23,7 @@ from objstore.service.permits import Permits
 from objstore.service.ports import Call
 from objstore.service.snapshots.schedules import Schedules
 from objstore.setup.file import Setup
-from objstore.setup.runner import OutdatedSetup, RevokedKey, SetupRunner, failure_of
+from objstore.setup.runner import OutdatedSetup, SetupRunner, SuspectSetup, failure_of
 from objstore.setup.store import Store
 
 __all__ = ["apply_at_start", "setup_runner"]
@@ -35,6 +36,7 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
     root = gateway.identities.caller_of(parts.root_keys.access_key)
 
     def call(bucket: BucketRecord) -> Call:
+        bucket = replace(bucket, policy=b"")  # It cannot bind the file that may replace it.
         now, scope = parts.clock.now(), {"scheme": "https", "headers": []}
         context = AdminPrincipal(root, now, scope, gateway.edge.region).context(
             "HeadBucket", bucket
@@ -49,6 +51,7 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
         control=parts.control,
         directory=gateway.directory,
         registry=gateway.registry,
+        keys=gateway.keys,
         buckets=services.buckets,
         configurations=services.configurations,
         inventories=services.inventories,
@@ -67,13 +70,13 @@ async def apply_at_start(
     try:
         plan = await retrying(partial(setup_runner(backend, path).apply_at_start, setup))
     except (OutdatedSetup, UpgradeIncomplete) as error:
-        step = "update this node's file, or run `objstore-node apply` if the file is right"
+        step = "update this node's file, or run `objstore-node apply FILE` if it is right"
         _log.warning("setup_file_not_applied", cause=str(error), next_step=step)
-        if isinstance(error, RevokedKey):
+        if isinstance(error, SuspectSetup):
             await _warn_until_next_run(
                 process,
                 backend,
-                f"the setup file was not applied, because it has a revoked key; {step}",
+                f"the setup file was not applied, and the log says why; {step}",
             )
         return f"NOT APPLIED   the setup file: {error}; {step}"
     except ObjstoreError as error:

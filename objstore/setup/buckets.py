@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from functools import partial
 from typing import Any, Final
 
@@ -10,6 +11,7 @@ from msgspec.structs import asdict, replace
 
 from objstore.iam.principals import PrincipalIds
 from objstore.model.errors import NoSuchBucket
+from objstore.model.key_ids import names_default_key
 from objstore.model.names import BucketId, BucketName, is_bucket_name
 from objstore.model.objects import BucketRecord
 from objstore.policy.document import compile_bucket_policy, require_supported
@@ -21,6 +23,7 @@ from objstore.setup.bucket_settings import SETTINGS, Field, Setting, read_settin
 from objstore.setup.plan import Plan, SetupChange, SetupDifference, Stage, Step, differences
 from objstore.setup.records import Records
 from objstore.setup.store import Store
+from objstore.setup.values import compact
 
 _KEPT: Final = frozenset({"versioning", "object_lock", "restore_window"})
 """These stay when they leave the file. They cannot be removed, or their removal deletes data."""
@@ -48,10 +51,31 @@ class BucketPlanner:
             with plan.problems.at(f"buckets.{name}"):
                 await self._compare(name, declared)
             await asyncio.sleep(0)
+        await self._note_lost_principals()
+
+    async def _note_lost_principals(self) -> None:
+        """As in AWS, a bucket policy does not apply to a later user of the same name. Only a declared one is bound again."""
+        plan = self._plan
+        users = {
+            one.name for one in plan.changes if one.section == "users" and one.action != "update"
+        }
+        if not users:
+            return
+        async for bucket in self._store.registry.scan():
+            named = users & {arn.rpartition("/")[2] for arn, _ in bucket.policy_ids}
+            if named and "policy" not in plan.owned.get(
+                place := f"buckets.{bucket.name}", set()
+            ) | plan.declared.get(place, set()):
+                plan.notes.append(
+                    f"The policy of the bucket {bucket.name} names the removed user {min(named)}. "
+                    "Neither its Allow nor its Deny applies to a new user of that name, until you declare it or save it again."
+                )
 
     async def _compare(self, name: str, declared: schema.Bucket) -> None:
         stored, blank = await self._find(name), self._blank(name)
         bucket, new = stored or blank, self._parse(f"buckets.{name}", declared)
+        if new.get("policy") and await self._is_exported_form(bucket, new["policy"]):
+            del new["policy"]
         old = {key: await read_setting(self._store, stored, key) for key in new} if stored else {}
         found = differences(show_settings(old), show_settings(new))
         names = {one.name for one in found}
@@ -80,6 +104,14 @@ class BucketPlanner:
                 SetupChange("update" if stored else "create", "buckets", name, found)
             )
             self._add_steps(bucket, fields, changed, is_new=not stored)
+
+    async def _is_exported_form(self, bucket: BucketRecord, policy: bytes) -> bool:
+        """An export has the IDs of deleted principals, which can stay in a policy but cannot be saved again."""
+        text = bucket.policy.decode()
+        shown = bucket.policy_ids and await self._principals.shown(
+            text, bucket.policy_ids, bucket.owner
+        )
+        return bool(shown and json.loads(text) != json.loads(shown) == json.loads(policy))
 
     async def _find(self, name: str) -> BucketRecord | None:
         bucket = await self._store.registry.find(name)
@@ -141,6 +173,8 @@ class BucketPlanner:
                 raise ValueError(
                     "it cannot be shortened during a restore: wait for it, or cancel it"
                 )
+        elif key == "encryption" and new:
+            await self._note_unknown_key(bucket.name, new.key_id)
         elif key == "object_lock" and not new:
             raise ValueError("object lock cannot be disabled")
         elif key in ("notification", "replication") and new:
@@ -153,6 +187,14 @@ class BucketPlanner:
                     raise ValueError(f"it needs the bucket {name}: declare it in buckets")
         elif new and (kind := KINDS.get(key.replace("_controls", "Controls"))) and kind.validate:
             kind.validate(new, bucket)
+
+    async def _note_unknown_key(self, bucket: str, key_id: str) -> None:
+        """It is no error, because Vault may have the key, and a new store can get it only after its start."""
+        known = {key.name for key in await self._store.keys.keys()}
+        if not names_default_key(key_id) and key_id.rpartition("/")[2] not in known:
+            self._plan.notes.append(
+                f"Uploads to {bucket} fail unless the master key {key_id} exists. Create it with `objstore-node master-key add`."
+            )
 
     async def _check_targets(self, bucket: str, key: str, rules: Any) -> None:
         for rule in rules:
@@ -180,22 +222,30 @@ class BucketPlanner:
         self, bucket: BucketRecord, fields: dict[str, Any], changed: dict[str, Any], *, is_new: bool
     ) -> None:
         steps, place = self._plan.steps, f"buckets.{bucket.name}"
+        if is_new and any(isinstance(SETTINGS[key], Setting) for key in changed):
+            # No object may miss its encryption or lock. A repeated run owns this policy, and removes it.
+            self._plan.owned.setdefault(place, set()).add("policy")
+            closed = fields | {"policy": _closing_policy(bucket.name)}
+            steps.append(Step(Stage.CONFIGURE, place, partial(self._create, bucket, **closed)))
+            is_new, bucket, fields = False, replace(bucket, **closed), {"policy": b""} | fields
         if is_new or replace(bucket, **fields) != bucket:
-            write = self._create if is_new else self._store.registry.update
+            write = self._create if is_new else self._update
             steps.append(Step(Stage.BUCKETS, place, partial(write, bucket, **fields)))
         for key, value in sorted(changed.items(), key=lambda item: item[1] == "Suspended"):
             if isinstance(row := SETTINGS[key], Setting):
                 is_late = not value or value == "Suspended" or key in _NEED_BUCKETS
-                stage = Stage.FINISH if is_late else Stage.BUCKETS if is_new else Stage.CONFIGURE
-                steps.append(
-                    Step(stage, f"{place}.{key}", partial(self._write, bucket.name, row, value))
-                )
+                stage = Stage.FINISH if is_late else Stage.CONFIGURE
+                step = partial(self._write, bucket.name, row, value)
+                steps.append(Step(stage, f"{place}.{key}", step))
 
     async def _create(self, blank: BucketRecord, **fields: Any) -> None:
         request = CreateBucketInput(blank.name, tags=fields.get("tags", ()))
         await self._store.buckets.create_bucket(self._store.call(blank), request, **fields)
-        bucket = await self._current(blank.name)
-        if replace(bucket, **fields) != bucket:  # A client has created it meanwhile.
+        await self._update(blank, **fields)  # A client may have created it meanwhile.
+
+    async def _update(self, planned: BucketRecord, **fields: Any) -> None:
+        bucket = await self._current(planned.name)
+        if replace(bucket, **fields) != bucket:
             await self._store.registry.update(bucket, **fields)
 
     async def _write(self, name: str, row: Setting, value: Any) -> None:
@@ -205,3 +255,9 @@ class BucketPlanner:
         if (bucket := await self._store.registry.find(name)) is None:
             raise NoSuchBucket(bucket_name=name)
         return bucket
+
+
+def _closing_policy(bucket: str) -> bytes:
+    arns = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": arns}
+    return compact({"Id": "unfinished-setup", "Statement": denial}).encode()

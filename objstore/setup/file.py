@@ -77,7 +77,7 @@ def load_setup(path: Path | str, read_secret: Callable[[SecretSource], str] | No
 
 def parse_setup(text: str, read: Callable[[str], str]) -> SetupFile:
     """Raises `ValueError` for the file as a whole, and `SetupError` for its parts. `read` returns the text of a named file."""
-    syntax = _parse(text, is_json=plain(text).startswith("{"))
+    syntax = _parse(text, is_json=plain(text).startswith(("{", "/")))
     reader = _Reader(read)
     file: SetupFile = reader.convert(syntax, SetupFile, "")
     reader.problems.require_none()
@@ -118,7 +118,8 @@ class _Reader:
             with self.problems.at(prefix + name):
                 if name not in fields:
                     choices = get_close_matches(name, fields, 1) or fields
-                    raise ValueError(f"unknown name; use {', '.join(choices)}")
+                    hint = "; put a name with periods in quotes" * isinstance(value, dict)
+                    raise ValueError(f"unknown name; use {', '.join(choices)}{hint}")
                 values[fields[name].name] = self.convert(value, fields[name].type, prefix + name)
         if missing := [name for name, one in fields.items() if one.required and name not in table]:
             raise ValueError(f"it needs {' and '.join(missing)}")
@@ -176,7 +177,9 @@ def _read_secret(folder: Path, source: SecretSource) -> str:
     if source.file or not _VARIABLE.fullmatch(source.env):
         raise ValueError(_SECRET_FORMS)
     if not (secret := plain(os.environ.get(source.env, ""))):
-        raise ValueError(f"the variable {source.env} is not set, or is empty")
+        raise ValueError(
+            f"the variable {source.env} is not set, or is empty; to keep an existing secret, remove secret_key"
+        )
     if secret != unquoted(secret):
         raise ValueError(
             f"the value of {source.env} is in quotes: remove them, or use a file if they are part of the secret"

@@ -116,6 +116,7 @@ class IdentityPlanner:
         key = kind, name.lower()
         old = self.after.items.get(key) or self._before.items.get(key)
         if old and old.name != name:
+            self.after.items.setdefault(key, replace(old, name=name))
             raise ValueError(f"its name differs from {old.name} only in case")
         declared = self._wanted[kind][name]
         if kind is Kind.SERVICE_ACCOUNT:
@@ -176,7 +177,12 @@ class IdentityPlanner:
     ) -> ServiceAccount:
         owner, expires = (self._store.root.identity.name, ""), declared.expires
         if declared.user != schema.ROOT_USER:
-            owner = declared.user, self.after.require(Kind.USER, declared.user).entity_id
+            user = self.after.require(Kind.USER, declared.user)
+            owner = user.name, user.entity_id
+            if not user.keys:
+                self._plan.notes.append(
+                    f"The service account {name} does not work, because its user has no access key."
+                )
         if expires and expires.year not in _YEARS:
             raise ValueError("expires must be after 1970 and before 9999")
         return ServiceAccount(

@@ -31,9 +31,16 @@ class LastRun(msgspec.Struct, frozen=True, array_like=True):
     owned: Owned = {}
     is_complete: bool = False
     is_from_start: bool = False
+    file_digest: str = ""
+    """Unlike `digest`, it omits the secrets."""
 
 
 _CODEC: Final = RecordCodec(LastRun, version=1)
+
+
+async def is_unfinished(control: ControlStore) -> bool:
+    """Uses `list`, which needs no etcd."""
+    return any(not _CODEC.decode(item.value).is_complete for item in await control.list(SETUP_KEY))
 
 
 class Ledger:

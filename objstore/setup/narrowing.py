@@ -55,6 +55,6 @@ class Narrowing(NamedTuple):
             if (one.access_key, unsealed(one)) == (two.access_key, unsealed(two))
         ]
         if old.has_active_key and new.has_active_key and not kept:
-            # A key that nobody knows keeps the user's service accounts working.
+            # A random key keeps the user's service accounts working.
             kept.append(new_key(self.directory, old.created)[0])
         return tuple(kept)

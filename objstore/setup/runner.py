@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
+from typing import Final
+
 from objstore.cluster.feature_level import FeatureGate
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.model.features import SETUP_FILES
 from objstore.setup.buckets import BucketPlanner
 from objstore.setup.file import Setup
@@ -14,12 +17,14 @@ from objstore.setup.problems import cause_of
 from objstore.setup.records import Records
 from objstore.setup.store import Store
 
+_FEW: Final = 3
+
 
 class OutdatedSetup(Exception):
     """A server does not apply this file at its start. The message says why."""
 
 
-class RevokedKey(OutdatedSetup):
+class SuspectSetup(OutdatedSetup):
     """The file may be new, so that an operator expects its other changes."""
 
 
@@ -35,6 +40,10 @@ class SetupRunner:
     async def plan(self, setup: Setup) -> Plan:
         plan = await self._compare(setup)
         plan.problems.require_none()
+        if not await FeatureGate(self.store.control).is_supported(SETUP_FILES):
+            raise UpgradeIncomplete(
+                "a node runs an older release; `objstore-node cluster status` shows which"
+            )
         return plan
 
     async def apply(self, setup: Setup) -> Plan:
@@ -52,13 +61,17 @@ class SetupRunner:
             if not await self._is_due(setup):
                 return None
             plan = await self._compare(setup)
-            for place, pair in ((step.place, pair) for step in plan.steps for pair in step.keys):
-                is_known = pair in plan.stored_keys or await self._ledger.has_had(pair)
-                if is_known and not plan.stored_keys.get(pair):
-                    raise RevokedKey(f"it would restore a revoked key of {place}")
+            await self._require_no_revoked_key(plan)
             plan.problems.require_none()
+            _require_few_removals(plan)
             await self._run(setup, plan, is_from_start=True)
         return plan
+
+    async def _require_no_revoked_key(self, plan: Plan) -> None:
+        for place, pair in ((step.place, pair) for step in plan.steps for pair in step.keys):
+            is_known = pair in plan.stored_keys or await self._ledger.has_had(pair)
+            if is_known and not plan.stored_keys.get(pair):
+                raise SuspectSetup(f"it would restore a revoked key of {place}")
 
     async def is_applied(self, setup: Setup) -> bool:
         last = await self._ledger.last_run()
@@ -70,7 +83,9 @@ class SetupRunner:
             return not last.is_complete
         # Without other nodes and commands, an earlier content means that an edit was undone.
         is_only_source = last.is_from_start and not self._node
-        if not is_only_source and await self._ledger.has_had(setup):
+        # An old file stays old if its secrets are rotated.
+        changed = setup if last.file_digest == self._ledger.digest(setup.file) else setup.file
+        if not is_only_source and await self._ledger.has_had(changed):
             raise OutdatedSetup("a newer setup has replaced it")
         return True
 
@@ -83,14 +98,20 @@ class SetupRunner:
 
     async def _run(self, setup: Setup, plan: Plan, *, is_from_start: bool) -> None:
         """Claim everything first, so that the next file also removes what an interrupted run has created."""
-        ledger, digest = self._ledger, self._ledger.digest(setup)
+        ledger = self._ledger
+        run = partial(
+            LastRun,
+            ledger.digest(setup),
+            is_from_start=is_from_start,
+            file_digest=ledger.digest(setup.file),
+        )
         await FeatureGate(self.store.control).require(SETUP_FILES)
         claimed = plan.owned | {
             key: names | plan.owned.get(key, set()) for key, names in plan.declared.items()
         }
         await self._lock.renew()
-        await ledger.save(LastRun(digest, claimed, is_from_start=is_from_start))
-        for value in (setup, *plan.stored_keys):
+        await ledger.save(run(claimed))
+        for value in (setup, setup.file, *plan.stored_keys):
             await self._lock.renew()
             await ledger.mark(value)
         for step in plan.ordered_steps():
@@ -102,8 +123,16 @@ class SetupRunner:
                 error.add_note(step.place)
                 raise
         await self._lock.renew()
-        await ledger.save(
-            LastRun(digest, plan.declared, is_complete=True, is_from_start=is_from_start)
+        await ledger.save(run(plan.declared, is_complete=True))
+
+
+def _require_few_removals(plan: Plan) -> None:
+    """A truncated TOML file can be valid, and a later start would not restore the keys."""
+    had, declared = plan.owned.get("users", set()), plan.declared["users"]
+    removed = len(had - declared)
+    if removed and (not declared or removed > max(_FEW, len(had) // 2)):
+        raise SuspectSetup(
+            f"it may be truncated, because it would remove {removed} of {len(had)} users"
         )
 
 

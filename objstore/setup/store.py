@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from objstore.cluster.control.store import ControlStore
+from objstore.encryption.key_service import KeyService
 from objstore.iam.directory import Directory
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
@@ -30,6 +31,7 @@ class Store:
     control: ControlStore
     directory: Directory
     registry: BucketRegistry
+    keys: KeyService
     buckets: BucketService
     configurations: ConfigurationService
     inventories: InventoryService

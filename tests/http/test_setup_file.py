@@ -260,6 +260,63 @@ def test_what_both_files_allow_works_throughout_a_run(run, writes):
     run(story)
 
 
+def test_a_new_bucket_takes_no_object_before_its_encryption(run, writes):
+    rules = [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]
+    file = {"buckets": {"new": {"encryption": {"Rules": rules}}}}
+
+    async def fail():
+        if writes.keys[-1].startswith("bucket-configurations/"):
+            raise Unavailable("the control store is away")
+
+    async def story(web):
+        async def state():
+            problems = [one["name"] for one in (await api(web, "GET health"))["problems"]]
+            return (await web.ask("PUT", "/new/a")).status, "setup" in problems
+
+        writes.before = fail
+        assert (await apply(web, file, 409)).startswith("buckets.new.encryption: ")
+        assert await state() == (403, True)
+        writes.before = None
+        await apply(web, file)
+        assert await state() == (200, False)
+
+    run(story)
+
+
+def test_an_undeclared_policy_that_loses_its_user_is_named(run):
+    async def story(web):
+        await apply(web, {"users": {"app": user()}})
+        denial = policy(allow(Effect="Deny", Principal={"AWS": USER_ARN + "app"}))
+        await web.ask("PUT", "/box", [("policy", "")], body=json.dumps(denial).encode())
+        for name in ("other", "app"):
+            result = await api(
+                web, "POST setup", setup=setup_of({"users": {name: user()}}).encode()
+            )
+            assert "box names the removed user app" in result["notes"][0]
+        exported = (await api(web, "GET setup"))["file"]
+        assert await apply(web, exported | {"users": {"app": user()}}, dry_run=True) == []
+
+    run(story)
+
+
+def test_what_will_not_work_gets_a_note(run):
+    default = {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "missing"}
+    file = {
+        "buckets": {
+            "box": {"encryption": {"Rules": [{"ApplyServerSideEncryptionByDefault": default}]}}
+        },
+        "users": {"app": {"access_key": ""}},
+        "service_accounts": {"job": {"user": "app", "secret_key": {"env": "secret-1"}}},
+    }
+
+    async def story(web):
+        account, bucket = (await api(web, "POST setup", setup=setup_of(file).encode()))["notes"]
+        assert "job does not work" in account
+        assert "master key missing" in bucket
+
+    run(story)
+
+
 def test_an_abandoned_lock_is_taken_over(run, monkeypatch):
     async def story(web):
         await web.node.control.put("setup/lock", b"another node")
@@ -347,11 +404,12 @@ def test_the_work_for_an_unchanged_file_is_linear(run):
 def test_a_start_never_restores_a_revoked_key(settings_of, tmp_path, drives):
     settings = settings_of(*(tmp_path / f"d{number}" for number in range(drives)))
 
-    def start(users, then=None):
+    def start(users, then=None, secrets=()):
+        setup = setup_of({"users": users, "buckets": {"box": {}}})
+        setup.secrets.update(secrets)
+
         async def main():
-            async with open_node(
-                settings, clock=(clock := Clock()), setup=setup_of({"users": users})
-            ) as node:
+            async with open_node(settings, clock=(clock := Clock()), setup=setup) as node:
                 web = Web(node, clock, "root-key", "root-secret-0123456789")
                 valid = [
                     name + n
@@ -359,7 +417,7 @@ def test_a_start_never_restores_a_revoked_key(settings_of, tmp_path, drives):
                     for n in "12"
                     if await works(web, name, f"secret-{n}")
                 ]
-                assert ("setup" in node.readiness.notices()) == ("revoked" in node.notices[-1])
+                assert ("setup" in node.readiness.notices()) == ("it would" in node.notices[-1])
                 if then:
                     await then(web)
                 return " ".join(valid), node.notices[-1].startswith("NOT APPLIED")
@@ -380,3 +438,5 @@ def test_a_start_never_restores_a_revoked_key(settings_of, tmp_path, drives):
         False,
     )
     assert start(rotated) == ("amy2 bob1", True)
+    assert start(rotated, secrets={"amy": "rotated again"}) == ("amy2 bob1", True)
+    assert start({}) == ("amy2 bob1", True)

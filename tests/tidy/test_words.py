@@ -92,6 +92,7 @@ def test_the_source_uses_standard_terms(root, files) -> None:
 
 
 WITH_SNAPSHOTS = (
+    "objstore/setup/",
     *(f"objstore/{name}/" for name in ("admin", "api", "cli", "console", "iam", "iceberg", "jobs")),
     *(f"objstore/{name}/" for name in ("model", "policy", "s3", "server", "service", "testing")),
     *(f"objstore/metadata/{name}" for name in ("sqlite/", "state_machine/", "DESIGN.md")),
