@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 
 from objstore.iam.principals import PrincipalIds
 from objstore.model.errors import NoSuchBucket
-from objstore.model.key_ids import names_default_key
+from objstore.model.key_ids import key_name, names_default_key
 from objstore.model.names import BucketId, BucketName, is_bucket_name
 from objstore.model.objects import BucketRecord
 from objstore.policy.document import compile_bucket_policy, require_supported
@@ -191,7 +191,9 @@ class BucketPlanner:
     async def _note_unknown_key(self, bucket: str, key_id: str) -> None:
         """It is no error, because Vault may have the key, and a new store can get it only after its start."""
         known = {key.name for key in await self._store.keys.keys()}
-        if not names_default_key(key_id) and key_id.rpartition("/")[2] not in known:
+        settings = self._store.keys.settings
+        known |= {settings.kms_default_key, *settings.kms_keys}
+        if not names_default_key(key_id) and key_name(key_id) not in known:
             self._plan.notes.append(
                 f"Uploads to {bucket} fail unless the master key {key_id} exists. Create it with `objstore-node master-key add`."
             )

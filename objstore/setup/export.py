@@ -50,6 +50,8 @@ async def export_setup(store: Store) -> tuple[dict[str, Any], list[str]]:
             omitted.append(f"the {kind.value.replace('-', ' ')} {record.name}")
             continue
         shown = records.show(kind, record)
+        if kind is Kind.POLICY and (record.path != "/" or record.tags or record.description):
+            omitted.append(f"the path, tags and description of the policy {record.name}")
         if kind is not Kind.POLICY and record.keys:
             shown = _secret(record.name, variables) | shown
         if "second_key" in shown:

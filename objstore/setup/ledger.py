@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.keys import SETUP_KEY, SETUP_LOCK_KEY, SETUP_MARKS
+from objstore.cluster.control.keys import SETUP_KEY, SETUP_LOCK_KEY, SETUP_MARKS, SETUP_STARTS
 from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import OperationAborted, Unavailable
@@ -30,7 +30,6 @@ class LastRun(msgspec.Struct, frozen=True, array_like=True):
     digest: str = ""
     owned: Owned = {}
     is_complete: bool = False
-    is_from_start: bool = False
     file_digest: str = ""
     """Unlike `digest`, it omits the secrets."""
 
@@ -61,6 +60,16 @@ class Ledger:
         if len(value := _CODEC.encode(run)) > VALUE_BYTES_MAX:
             raise SetupError("the names in the file exceed 1 MiB: declare fewer buckets or users")
         await self._control.put(SETUP_KEY, value)
+
+    async def last_start(self, node: str) -> str | None:
+        """Return the digest of the setup with which a node last started."""
+        items = await self._control.list(SETUP_STARTS + self.digest(node))
+        return items[0].value.decode() if items else None
+
+    async def save_start(self, node: str, setup: object) -> None:
+        if await self.last_start(node) != (digest := self.digest(setup)):
+            with suppress(Unavailable):  # A node must be able to start without etcd.
+                await self._control.put(SETUP_STARTS + self.digest(node), digest.encode())
 
     async def has_had(self, value: object) -> bool:
         return bool(await self._control.list(SETUP_MARKS + self.digest(value)))

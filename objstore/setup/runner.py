@@ -50,7 +50,7 @@ class SetupRunner:
         plan = await self.plan(setup)
         if plan.steps or not await self.is_applied(setup):
             async with self._lock.held():
-                await self._run(setup, plan := await self.plan(setup), is_from_start=False)
+                await self._run(setup, plan := await self.plan(setup))
         return plan
 
     async def apply_at_start(self, setup: Setup) -> Plan | None:
@@ -64,7 +64,8 @@ class SetupRunner:
             await self._require_no_revoked_key(plan)
             plan.problems.require_none()
             _require_few_removals(plan)
-            await self._run(setup, plan, is_from_start=True)
+            await self._ledger.save_start(self._node, setup)
+            await self._run(setup, plan)
         return plan
 
     async def _require_no_revoked_key(self, plan: Plan) -> None:
@@ -80,12 +81,14 @@ class SetupRunner:
     async def _is_due(self, setup: Setup) -> bool:
         last = await self._ledger.last_run()
         if last.digest == self._ledger.digest(setup):
+            await self._ledger.save_start(self._node, setup)
             return not last.is_complete
-        # Without other nodes and commands, an earlier content means that an edit was undone.
-        is_only_source = last.is_from_start and not self._node
+        if last.digest == await self._ledger.last_start(self._node):
+            return True  # This node had the current file, so an earlier content is a reverted edit.
         # An old file stays old if its secrets are rotated.
         changed = setup if last.file_digest == self._ledger.digest(setup.file) else setup.file
-        if not is_only_source and await self._ledger.has_had(changed):
+        if await self._ledger.has_had(changed):
+            await self._ledger.save_start(self._node, setup)
             raise OutdatedSetup("a newer setup has replaced it")
         return True
 
@@ -96,15 +99,10 @@ class SetupRunner:
         await BucketPlanner(self.store, setup.file.buckets, plan, identities.after).plan()
         return plan
 
-    async def _run(self, setup: Setup, plan: Plan, *, is_from_start: bool) -> None:
+    async def _run(self, setup: Setup, plan: Plan) -> None:
         """Claim everything first, so that the next file also removes what an interrupted run has created."""
         ledger = self._ledger
-        run = partial(
-            LastRun,
-            ledger.digest(setup),
-            is_from_start=is_from_start,
-            file_digest=ledger.digest(setup.file),
-        )
+        run = partial(LastRun, ledger.digest(setup), file_digest=ledger.digest(setup.file))
         await FeatureGate(self.store.control).require(SETUP_FILES)
         claimed = plan.owned | {
             key: names | plan.owned.get(key, set()) for key, names in plan.declared.items()

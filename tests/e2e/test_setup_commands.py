@@ -73,6 +73,10 @@ def test_three_nodes_apply_it_once_and_an_old_file_restores_no_key(tmp_path, mon
         for node in cluster.nodes:
             check_permissions(cluster, node)
         assert "matches" in command(cluster, "apply", EXAMPLE, "--dry-run")
+        (edited := tmp_path / "edited.toml").write_text(EXAMPLE.read_text() + "[groups.new]")
+        for file, code in ((edited, 1), (EXAMPLE, 0)):  # A reverted edit is no old file.
+            cluster.restart(1, options=("--setup-file", str(file)))
+            command(cluster, "apply", EXAMPLE, "--dry-run", code=code)
         with monkeypatch.context() as rotated:
             rotated.setenv("APP_SECRET_KEY", "hush-rotated")
             cluster.restart(1, options=OPTIONS)
