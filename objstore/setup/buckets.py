@@ -90,6 +90,11 @@ class BucketPlanner:
                 await self._check(bucket, key, old.get(key), value)
         if names & {"versioning", *_NEED_VERSIONING}:
             await self._check_versioning(stored, new)
+        if stored and changed.get("versioning") == "Suspended" and new.get("lifecycle"):
+            self._plan.notes.append(
+                f"With versioning suspended, lifecycle rules permanently delete the expired null versions in {name}. "
+                "The preview uses the present versioning, and may list them as only hidden."
+            )
         with self._plan.problems.at(f"buckets.{name}.policy"):
             if "policy" in new:
                 fields["policy_ids"] = ids = await self._bind(
@@ -180,10 +185,11 @@ class BucketPlanner:
         elif key in ("notification", "replication") and new:
             await self._check_targets(bucket.name, key, new.rules)
         elif key in _NEED_BUCKETS and new:
+            find = self._find if key == "logging" else self._store.registry.find
             for name in (
                 [new.target_bucket] if key == "logging" else [one.bucket for one in new.values()]
             ):
-                if name not in self._buckets and not await self._store.registry.find(name):
+                if name not in self._buckets and not await find(name):
                     raise ValueError(f"it needs the bucket {name}: declare it in buckets")
         elif new and (kind := KINDS.get(key.replace("_controls", "Controls"))) and kind.validate:
             kind.validate(new, bucket)
