@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from objstore.model.errors import DriveUnavailable, ObjstoreError
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced
 from objstore.replication.background import Background
@@ -44,6 +45,12 @@ class WriteTimes(msgspec.Struct, frozen=True):
     """How long a durable block waits for its last shards before it leaves them to repair."""
     deadline_s: float = 30.0
     """The write fails if the block is not durable after this time."""
+
+    def for_shard(self, size_bytes: int) -> WriteTimes:
+        """A shard above 4 MiB gets proportionally more time before its drive counts as slow."""
+        factor = max(1.0, size_bytes / (4 * MIB))
+        slow_s = max(self.slow_s, min(self.slow_s * factor, self.deadline_s / 3))
+        return WriteTimes(slow_s, self.grace_s * factor, self.deadline_s)
 
     def with_spin_up(self, seconds: float) -> WriteTimes:
         return WriteTimes(self.slow_s + seconds, self.grace_s + seconds, self.deadline_s + seconds)
@@ -86,7 +93,8 @@ class BlockWriter:
             flight.send_all(
                 core.start([d for d in (*homes, *spares) if is_slow(self._drives.get(d))])
             )
-            await self._wait(core, flight, has_other_way=has_other_way)
+            times = self._times.for_shard(header.payload_bytes)
+            await self._wait(core, flight, times, has_other_way=has_other_way)
         except BaseException:
             flight.abort()
             raise
@@ -104,8 +112,10 @@ class BlockWriter:
         except TimeoutError as error:
             raise DriveUnavailable("drive did not respond in time", drive=drive_id) from error
 
-    async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
-        times, left_s = self._times, self._times.deadline_s
+    async def _wait(
+        self, core: BlockWrite, flight: _Flight, times: WriteTimes, *, has_other_way: bool
+    ) -> None:
+        left_s = times.deadline_s
         left_s -= await self._until_slow(flight, _is_decided, times.slow_s, left_s / 2)
         if not _is_decided(core):
             flight.send_all(core.on_slow())

@@ -40,7 +40,8 @@ async def copy_extent(
 
 async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
     """Return the extent that `copy_extent` would write with this scheme if every shard reached its primary drive."""
-    upload = Upload(data.blank(data_id, old.part, scheme, old.size), await _source(data, old))
+    source = await _source(data, old)
+    upload = Upload(data.blank(data_id, old.part, scheme, old.size, source), source)
     upload.size = old.size
     return upload.extent()
 

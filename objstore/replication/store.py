@@ -185,9 +185,24 @@ class DataStore:
         schemes = self._homes.schemes_at(extent.ring_version)
         return extent.scheme != schemes.for_size(extent.size, large_above=self.copied_bytes_max)
 
-    def blank(self, data_id: DataId, part: int, scheme: Scheme, size: int | None) -> Extent:
-        """Return the empty extent that starts the write of a body of this size."""
-        block_bytes = block_size_for(scheme, self._block_bytes, size)
+    def blank(
+        self,
+        data_id: DataId,
+        part: int,
+        scheme: Scheme,
+        size: int | None,
+        copy_of: CopySource | None,
+    ) -> Extent:
+        """Return the empty extent that starts the write of a body of this size.
+
+        A copy of regular blocks with the same scheme keeps their size, because only equal layouts can share files.
+        """
+        block_bytes = block_size_for(scheme, self._block_bytes)
+        if not copy_of or (copy_of.extent.scheme, copy_of.extent.block_size) != (
+            scheme,
+            block_bytes,
+        ):
+            block_bytes = block_size_for(scheme, self._block_bytes, size)
         return Extent(data_id, part, 0, block_bytes, scheme, self._homes.version)
 
     async def write(  # noqa: PLR0913 - its options
@@ -212,7 +227,7 @@ class DataStore:
         schemes = self.schemes_to_try(size, is_reduced=is_reduced)
         usable = self.fallbacks.usable(schemes if may_fall_back else schemes[:1])
         blanks = [
-            self.blank(attempt_id(data_id, n), part, one, source.size)
+            self.blank(attempt_id(data_id, n), part, one, source.size, copy_of)
             for n, one in enumerate(usable)
         ]
         extent = await self._writer.write(blanks, source, copy_of, prefetch)

@@ -149,7 +149,7 @@ class ShardScrub:
             else:
                 await self._confirm(extent, block, [shard.shard_id for shard in damaged])
             record.found += len(damaged)
-            await self._throttle.step(extent.block_size // extent.scheme.k)
+            await self._throttle.step(min(extent.size, extent.block_size) // extent.scheme.k)
         if lost:
             cause = f"part {subject.part}, {lost}" if subject.upload_id else lost
             is_listed = await self._report.add(partition, subject, cause, data_id=extent.data_id)

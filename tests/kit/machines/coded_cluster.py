@@ -31,7 +31,7 @@ __all__ = [
 BUCKET: Final = "coded"
 ATTEMPTS: Final = 5
 _REDUCED: Final = "REDUCED_REDUNDANCY"
-_SIZES: Final = (100, 40 * KIB, 300 * KIB, MIB + 1, 9 * MIB + 7)
+_SIZES: Final = (100, 40 * KIB, 300 * KIB, MIB + 1, 12 * MIB + 7)
 """Inline, copies, one shard per node, one block, and several blocks."""
 _PARTS: Final = (5 * MIB, 200 * KIB)
 _TUNED: Final = BUSY_MACHINE | {
