@@ -11,6 +11,7 @@ from objstore.model.errors import DriveUnavailable, UnreadableData
 from objstore.model.limits import KIB, MIB
 from objstore.model.objects import Scheme
 from objstore.replication.coding import block_size_for
+from objstore.replication.upload import CopySource
 from tests.kit.fakes.memory_drive import MemoryDrive
 
 WIDE = Scheme(8, 4)
@@ -89,6 +90,19 @@ def test_any_range_is_readable_without_m_drives(world, body, read_all, data_id, 
 
     for size in (1, 3, 9, 17, *(random.randrange(1, 400 * KIB) for _ in range(8))):
         anyio.run(story, size)
+
+
+def test_a_rewrite_with_the_same_scheme_keeps_the_blocks_of_an_older_release(world, data_id):
+    """Otherwise it could not share files with the other copies of its data."""
+    scheme = Scheme(1, 2)
+
+    async def story():
+        async with world(scheme, 3).store(block_bytes=4 * MIB) as store:
+            old = CopySource(store.blank(data_id, 0, scheme, None, None), "cluster")
+            assert store.blank(data_id, 0, scheme, 8 * MIB, old).block_size == 4 * MIB
+            assert store.blank(data_id, 0, Scheme(2, 1), 8 * MIB, old).block_size == 12 * MIB
+
+    anyio.run(story)
 
 
 @pytest.mark.parametrize("offline", [[], OTHER])
