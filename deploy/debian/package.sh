@@ -14,7 +14,7 @@ minor=$(python3 -c 'import sys; print(sys.version_info.minor)')
 mkdir -p "$1" "$root/usr/bin" "$root/usr/lib"
 cp -a /usr/lib/objstore "$root/usr/lib/"
 ln -s ../lib/objstore/bin/objstore-node "$root/usr/bin/"
-install -D -m 644 -t "$root/lib/systemd/system" "$here/objstore.service"
+install -D -m 644 -t "$root/lib/systemd/system" "$here"/*.service "$here"/*.timer
 install -D -m 644 -t "$root/etc/objstore" "$here/objstore.toml"
 install -D -m 644 LICENSE "$root/usr/share/doc/objstore/copyright"
 install -D -m 755 -t "$root/DEBIAN" "$here/postinst" "$here/prerm" "$here/postrm"

@@ -279,6 +279,14 @@ groups:
           summary: The scrub is not completing.
           description: "{{ $labels.job }} has had no complete scrub for two intervals."
           runbook: docs/runbook.md#objstorescruboverdue
+      - alert: ObjstoreBackupOverdue
+        expr: max by (namespace, job) (objstore_backup_overdue) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A backup is overdue.
+          description: "{{ $labels.job }} has had no complete backup within its backup interval."
+          runbook: docs/runbook.md#objstorebackupoverdue
       - alert: ObjstoreJobFailing
         expr: increase(objstore_job_errors[15m]) > 0
         for: 30m

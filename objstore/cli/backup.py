@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -77,7 +78,7 @@ _MISSING_STEP: Final = (
 
 _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all objects.
 
-Standalone store: list all its directories, including any whose disk has failed. Its server may be running.
+Standalone store: list all its directories, including any whose disk has failed, or pass its --config. Its server may be running.
 
 Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
 the network from any machine, while clients keep writing. It holds all buckets at one moment, and one copy of the data.
@@ -89,6 +90,8 @@ backup has are hard-linked and verified, not copied. A backup contains the root 
 
 Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the store's
 filesystem hard-links the store's shards, and protects only against accidental deletion.
+
+The store records the time of a complete backup. With the setting backup_interval_s, `status` reports an overdue one.
 
 Exit code: 0 success; 1 the backup is incomplete, as described in the output; 2 no backup was created.
 
@@ -169,6 +172,12 @@ class _Line:
     "is 1 and --keep removes nothing.",
 )
 @click.option(
+    "--then",
+    metavar="COMMAND",
+    help="If the backup is complete, run this shell command in its folder, for example to copy it off-site. If the command "
+    "fails, the exit code is 1 and the store does not record the backup.",
+)
+@click.option(
     "--verify-percent",
     metavar="PERCENT",
     type=click.IntRange(1, 100),
@@ -190,7 +199,7 @@ class _Line:
     "--config",
     metavar="FILE",
     type=PATH,
-    help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
+    help="The server's settings file, instead of the directories or the two options above.  [env OBJSTORE_CONFIG]",
 )
 @json_option
 def backup(  # noqa: PLR0913 - one for each option
@@ -199,6 +208,7 @@ def backup(  # noqa: PLR0913 - one for each option
     to: Path,
     keep: int | None,
     trial_restore: Path | None,
+    then: str | None,
     verify_percent: int,
     config: Path | None,
     is_json: bool,
@@ -210,14 +220,18 @@ def backup(  # noqa: PLR0913 - one for each option
         )
     line = _Line("saved")
     try:
+        if not dirs and not any(given.values()):
+            dirs = _standalone_directories(config)
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
-        made = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
+        made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
         if trial_restore:
             made = _after_trial(made, trial_restore, keep or 0)
     except StartupError as error:
         return print_startup_error(error, "No backup was created:")
     finally:
         show_progress()
+    if then and not (made.warnings or made.manifest.unreadable):
+        made = _after_command(made, then, is_json=is_json)
     with json_result(is_json=is_json) as result:
         result["is_complete"] = not (made.warnings or made.manifest.unreadable)
         result.update(
@@ -237,6 +251,7 @@ def backup(  # noqa: PLR0913 - one for each option
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
         if made.manifest.shards and _shares_filesystem(made.folder, dirs):
             click.echo(_SAME_FILESYSTEM)
+        result["is_recorded"] = result["is_complete"] and _try_to_record(record)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
     _report("warning: failed cleanups", made.cleanup_warnings, _CLEANUP_STEP)
@@ -248,6 +263,36 @@ def backup(  # noqa: PLR0913 - one for each option
             _LOST_STEP if dirs else _CLUSTER_LOST_STEP,
         ),
     )
+
+
+def _standalone_directories(config: Path | None) -> tuple[Path, ...]:
+    """Return the directories in the settings, unless those describe a cluster node."""
+    from objstore.config.sources import load_settings  # noqa: PLC0415 - see the module docstring
+
+    wanted = ("dirs", "peer_address")
+    settings = load_settings(flags={}, environ=os.environ, config_file=config, only=wanted)
+    return () if settings.cluster.peer_address else settings.storage.dirs
+
+
+def _after_command(made: Backup, command: str, *, is_json: bool) -> Backup:
+    output = 2 if is_json else None
+    if code := subprocess.call(command, shell=True, cwd=made.folder, stdout=output):  # noqa: S602 - the operator's command
+        warning = f"the command of --then exited with {code}. The local backup is intact, but is not recorded"
+        return made._replace(warnings=(warning,))
+    return made
+
+
+def _try_to_record(record: Callable[[], None]) -> bool:
+    """A failure is only a note, because a read-only snapshot or a cluster without etcd gives a good backup."""
+    try:
+        record()
+    except (OSError, StartupError) as error:
+        cause = "; ".join(error.causes) if isinstance(error, StartupError) else error
+        click.echo(
+            f"Note: the store could not record this backup, and may report it as overdue: {cause}"
+        )
+        return False
+    return True
 
 
 def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
@@ -273,11 +318,15 @@ def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
 
 def _save_directories(
     dirs: Sequence[Path], to: Path, keep: int, verify_percent: int, line: _Line
-) -> Backup:
+) -> tuple[Backup, Callable[[], None]]:
+    """Return the backup, and a function that records it in the store."""
+    from objstore.clock import SystemClock  # noqa: PLC0415 - see the module docstring
+    from objstore.drives.last_backup import write_last_backup  # noqa: PLC0415 - likewise
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
     dirs = store_directories(dirs)
-    return create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
+    made = create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
+    return made, lambda: write_last_backup(dirs, SystemClock().now())
 
 
 def _save_cluster(
@@ -287,7 +336,9 @@ def _save_cluster(
     keep: int,
     verify_percent: int,
     line: _Line,
-) -> Backup:
+) -> tuple[Backup, Callable[[], None]]:
+    import asyncio  # noqa: PLC0415 - see the module docstring
+
     from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - see the module docstring
     from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
     from objstore.integrity.backup.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
@@ -295,7 +346,7 @@ def _save_cluster(
 
     source = find_cluster(given, os.environ, config)
     configure_logs(LogSettings(log_level="error"))  # peers log every connection
-    return create_cluster_backup(
+    made = create_cluster_backup(
         source,
         to,
         keep=keep,
@@ -303,6 +354,7 @@ def _save_cluster(
         progress=line.show,
         catalog_progress=line.show_catalog,
     )
+    return made, lambda: asyncio.run(source.record_backup())
 
 
 @click.command(help=_RESTORE_HELP, short_help="Restore a store from a backup.")

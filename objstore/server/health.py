@@ -14,8 +14,10 @@ from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.healing import HealingJob
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.membership.health.backups import RECORD_BACKUP, BackupMonitor
 from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
@@ -23,10 +25,19 @@ from objstore.server.backends.interface import Backend
 if TYPE_CHECKING:
     from objstore.membership.health.report import HealthReport
 
-__all__ = ["HealthMonitor"]
+__all__ = ["HealthMonitor", "backup_monitor"]
 
 _PRUNE_S: Final = 2.0
 _STATES: Final = ("healthy", "healing", "unknown", "degraded", "failing")
+
+
+def backup_monitor(backend: Backend, clock: Clock) -> BackupMonitor:
+    directories = backend.directories if backend.peers is None else None
+    expected_s = backend.settings.storage.backup_interval_s
+    monitor = BackupMonitor(backend.control, directories, clock, expected_s)
+    if backend.peers is not None:
+        backend.peers.router.register(RECORD_BACKUP, monitor.record)
+    return monitor
 
 
 class HealthMonitor(Job):
@@ -52,6 +63,7 @@ class HealthMonitor(Job):
         self._readiness = readiness
         self._scrub = scrub
         self._healers = [job for job in jobs if isinstance(job, HealingJob)]
+        self._backups = next(job for job in jobs if isinstance(job, BackupMonitor))
         self._activity = activity
         self._health = "unknown"
         if backend.peers is not None:
@@ -71,7 +83,10 @@ class HealthMonitor(Job):
         problems = {**checks.problems, "the background jobs": self._jobs}
         for name in self._readiness.private_notices:
             problems[f"the notices on {name}"] = partial(self._notices, name)
-        report = await replace(checks, problems=problems, healing=self._healing).report()
+        checks = replace(
+            checks, problems=problems, healing=self._healing, backup=self._backups.check
+        )
+        report = await checks.report()
         self._health = report.health
         return report
 

@@ -49,7 +49,7 @@ from objstore.server.backends.interface import Backend, in_service
 from objstore.server.client_load import NodeLoad
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
 from objstore.server.gateway.instruments import check_instruments
-from objstore.server.health import HealthMonitor
+from objstore.server.health import HealthMonitor, backup_monitor
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs, open_scrub
@@ -144,7 +144,7 @@ async def open_node(
             backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
         )
         jobs += [watch_space(backend, readiness), _key_monitor(process, path)]
-        jobs += filter(None, [*scrub.jobs, guard, history, folders])
+        jobs += filter(None, [*scrub.jobs, guard, history, folders, backup_monitor(backend, clock)])
         health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
         runner = JobRunner([*jobs, health], backend.is_coordinator if backend.peers else None)
         metrics.add(*_process_gauges(workers), *runner.gauges())

@@ -28,7 +28,7 @@ _NAMES: Final = {
         "lifecycle_day_s",
         "lifecycle_min_transition_bytes",
     ),
-    "storage": ("scrub_interval_s", "compression", "compress_encrypted"),
+    "storage": ("scrub_interval_s", "backup_interval_s", "compression", "compress_encrypted"),
     "kms": ("kms_default_key", "kms_keys", "auto_encryption"),
 }
 """By group, the settings that affect what an admin command writes or reports."""

@@ -3,6 +3,7 @@
     objstore-drive.json    identity; written last, so its presence implies that the rest exists
     objstore-store.json    the last server start that used this drive, and the node's directories at that time (`store_mark`)
     objstore-node.json     the node that serves it (`node_mark`)
+    objstore-last-backup.json    the time of a standalone store's last backup (`drives.last_backup`)
     objstore-founding      exists only from the creation of a store until its first startup completes
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
@@ -45,6 +46,7 @@ __all__ = [
     "BOOTSTRAP_NAME",
     "CLUSTER_SECRET_NAME",
     "IDENTITY_NAME",
+    "LAST_BACKUP_NAME",
     "MARK_NAME",
     "NODE_NAME",
     "ORIGINS_NAME",
@@ -70,6 +72,7 @@ __all__ = [
 IDENTITY_NAME: Final = "objstore-drive.json"
 MARK_NAME: Final = "objstore-store.json"
 NODE_NAME: Final = "objstore-node.json"
+LAST_BACKUP_NAME: Final = "objstore-last-backup.json"
 BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
@@ -104,7 +107,7 @@ _IGNORED_NAMES: Final = (
     "cluster",  # the control store mirror, which a cluster node fills before it formats any drive
 )
 _OWN_FILES: Final = re.compile(
-    r"\.?(objstore-((drive|store|node|backup)\.json|founding|probe)|(catalog|control)\.sqlite.*"
+    r"\.?(objstore-((drive|store|node|(last-)?backup)\.json|founding|probe)|(catalog|control)\.sqlite.*"
     r"|store-key(\.reset)?|root-keys\.toml|cluster-secret)(\.tmp)?"
 )
 

@@ -132,6 +132,7 @@ ADDED = {
     "cluster.fault_tolerance": (Method, [b""], [pack(TOLERANCE)]),
     "repair.pending": (Method, [b""], [pack(True)]),
     "repair.queue": (Method, [b""], [pack([HEAL_REFERENCE[0]]), pack(None)]),
+    "backup.record": (Method, [b""], [b""]),
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),

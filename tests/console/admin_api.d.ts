@@ -12,6 +12,11 @@ declare namespace Api {
     silent: Array<string>;
     other_jobs: Array<OtherJob>;
   };
+  type BackupStatus = {
+    finished: number | null;
+    interval_s: number;
+    is_overdue: boolean;
+  };
   type Block = {
     part: number;
     number: number;
@@ -322,6 +327,7 @@ declare namespace Api {
     fault_tolerance: FaultTolerance | null;
     healing: HealingStatus | null;
     etcd_versions: Record<string, string>;
+    backup: BackupStatus | null;
   };
   type HealthRequest = {
     is_brief?: boolean;

@@ -58,10 +58,11 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     page.locator(".figure", has_text="Healing").wait_for()
     job |= {"name": "move", "parts": [{"is_paused": True}]}
     problem = {"name": "unknown", "text": "the drives could not be checked", "nodes": []}
-    report |= {"health": "unknown", "problems": [problem]}
+    report |= {"health": "unknown", "problems": [problem], "backup": {"finished": 10**12}}
     page.get_by_role("button", name="Refresh").click()
     page.get_by_role("listitem").filter(has_text="Rebalance").get_by_text("Paused").wait_for()
     page.locator(".figure", has_text="Unknown").wait_for()
+    page.get_by_text("Last backup:").wait_for()
     page.get_by_role("link", name=problem["text"]).wait_for()
 
 

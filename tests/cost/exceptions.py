@@ -71,6 +71,7 @@ JOBS_WITHOUT_ROWS = {
         ),
         "It works on the control store.",
     ),
+    "backup-monitor": "It reads one record.",
     **dict.fromkeys(("key-monitor", "ldap-refresh"), "It asks an external service."),
     **dict.fromkeys(
         ("bucket-recovery", "restored-buckets"),

@@ -1,6 +1,6 @@
 # Runs as root on the booted system of test_debian_package.py, which has no network.
 cd /check
-trap 'journalctl --no-pager --unit objstore' EXIT
+trap 'journalctl --no-pager --unit "objstore*"' EXIT
 
 key() { sed -n "s/^$1 *= *\"\(.*\)\"/\1/p" /var/lib/objstore/root-keys.toml; }
 s3() {
@@ -23,6 +23,21 @@ test "$(stat -c '%U %a' /var/lib/objstore/root-keys.toml)" = 'objstore 600'
 if journalctl --unit objstore | grep -F -e "$(key secret_key)"; then exit 1; fi
 grep -q '^Seccomp:.2' "/proc/$(property MainPID)/status"
 systemd-analyze security --threshold=20 objstore > security
+
+# The timer starts the backup, with the options in backup.env.
+install -d -o objstore -m 700 /mnt/backup/objstore
+install -m 600 /dev/stdin /etc/objstore/backup.env << END
+BACKUP_TO=/mnt/backup/objstore
+BACKUP_OPTIONS="--then 'touch ../copied /var/cache/objstore/used'"
+END
+mkdir -p /var/lib/systemd/timers
+touch --date '2 days ago' /var/lib/systemd/timers/stamp-objstore-backup.timer
+systemctl enable --now objstore-backup.timer
+until admin status | grep '^Last backup'; do
+    if systemctl is-failed objstore-backup; then exit 1; fi
+    sleep 1
+done
+rm /mnt/backup/objstore/copied /etc/objstore/backup.env
 
 # A changed setting applies after a restart, and a reload leaves the server running.
 echo 'workers = 2' >> /etc/objstore/objstore.toml
@@ -58,6 +73,9 @@ END
 systemctl restart objstore
 pgrep --uid objstore etcd
 has_data
+install -d -o objstore /var/backups/objstore
+systemctl start objstore-backup
+admin status | grep '^Last backup'
 
 # A startup error is not retried.
 echo 'no_such_setting = 1' >> /etc/objstore/objstore.toml

@@ -6,6 +6,7 @@ It honors a pod's arguments, variables, volumes, security context, readiness pro
 from __future__ import annotations
 
 import base64
+import json
 import os
 import re
 from collections import defaultdict
@@ -75,6 +76,13 @@ class Kubelet:
     def execute(self, name: str, command: str) -> str:
         return podman("exec", self.pod(name).container, *command.split()).stdout
 
+    def run_cron_job(self, name: str) -> None:
+        """Run the pod of a CronJob to its successful end."""
+        found = self.api.run("kubectl", "get", "cronjob", name, "--output=json").stdout
+        template = json.loads(found)["spec"]["jobTemplate"]["spec"]["template"]
+        job = self._start(template | {"metadata": {"name": name}}).container
+        assert podman("wait", job).stdout.strip() == "0", logs(job)
+
     def url(self, service_name: str) -> str:
         """Return the URL of a ready pod that the Service selects."""
         service = self.api.get(f"services/{service_name}")
@@ -118,7 +126,7 @@ class Kubelet:
 
     def _variables(self, container: dict, fields: dict[str, str]):
         found = {}
-        for variable in container["env"]:
+        for variable in container.get("env", ()):
             match variable:
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
                     value = fields[path]

@@ -26,8 +26,10 @@ from tests.needs import ROOT, program, require
 WITH_PROCEDURES = bool(os.environ.get("OBJSTORE_CHART_PROCEDURES"))
 CLUSTER = ("storage.nodes=3", "clusterSecret.existingSecret=cluster")
 QUICK = ("settings.drain_delay_s=0", "settings.buckets={box}")
+BACKUP = ("backup.enabled=true", "backup.existingClaim=backups")
 EVERYTHING = (
     *CLUSTER,
+    *BACKUP,
     *("rootKeys.existingSecret=root", "tls.existingSecret=tls", "gateways.enabled=true"),
     *("persistence.drives=2", "persistence.storageClass=fast", "service.type=LoadBalancer"),
     *("ingress.enabled=true", "ingress.host=s3.example.com", "ingress.tlsSecret=public"),
@@ -70,7 +72,7 @@ def api(api_server):
 @pytest.fixture
 def kubelet(api, tmp_path):
     built_image()
-    pods = 24 if WITH_PROCEDURES else 5
+    pods = 25 if WITH_PROCEDURES else 6
     with ServiceNetwork(tmp_path, pods) as network, Containers() as containers:
         yield Kubelet(api, network, containers, tmp_path)
 
@@ -96,6 +98,8 @@ def test_invalid_values_are_rejected_with_the_cause() -> None:
         (["gateways.enabled=true"], "needs a cluster"),
         ([*CLUSTER, "persistence.enabled=false"], "need volumes"),
         ([*CLUSTER, "storage.drained={objstore-2}"], "objstore-2, which still runs"),
+        (["backup.enabled=true"], "needs backup.existingClaim"),
+        ([*BACKUP, "persistence.accessMode=ReadWriteOncePod"], "mounts its volumes"),
         (["settings.dirs={/tmp}"], "use persistence.drives"),
         (["extraEnv[0].name=OBJSTORE_ROOT_SECRET_KEY_FILE"], "use rootKeys.existingSecret"),
         ([*EVERYTHING, "ingress.consoleHost=ui.s3.example.com"], "which name buckets"),
@@ -131,7 +135,7 @@ def test_the_packaged_chart_passes_strict_validation_and_pod_security(api, tmp_p
     api.run("helm", "package", CHART, "--destination", tmp_path)
     package = tmp_path / f"objstore-{__version__}.tgz"
     assert render(*EVERYTHING, chart=package).stdout == render(*EVERYTHING).stdout
-    for values in (["persistence.enabled=false"], EVERYTHING):
+    for values in (["persistence.enabled=false"], BACKUP, EVERYTHING):
         rendered = render(*values, chart=package)
         assert rendered.returncode == 0, rendered.stderr
         strict = ["--dry-run=server", "--validate=strict", "--warnings-as-errors", "--output=json"]
@@ -175,13 +179,14 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
 @pytest.mark.usefixtures("own_cluster")
 def test_a_cluster_serves_through_a_gateway_and_survives_new_addresses(kubelet, pattern) -> None:
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
-    api.deploy(*CLUSTER, *QUICK, "rootKeys.existingSecret=root", "gateways.enabled=true")
+    api.deploy(*CLUSTER, *QUICK, *BACKUP, "rootKeys.existingSecret=root", "gateways.enabled=true")
     kubelet.wait_until_ready(4)
     kubelet.execute("objstore-0", "objstore-node cluster wait")
     gateway = kubelet.pod("objstore-gateway")
     assert f"//{kubelet.network.address(gateway.host)}:" in kubelet.url("objstore")
     assert "<html" in kubelet.network.curl(kubelet.url("objstore-console")).stdout
     s3(kubelet.url("objstore") + "/box/before", put=body)
+    check_backup(kubelet)
 
     kept = [gateway, kubelet.pod("objstore-0"), kubelet.pod("objstore-1")]
     api.deploy("image.tag=next", "storage.partition=2")
@@ -204,6 +209,15 @@ def test_a_cluster_serves_through_a_gateway_and_survives_new_addresses(kubelet, 
             kubelet.execute("objstore-0", "objstore-node cluster wait --timeout 200")
             kubelet.execute("objstore-0", "objstore-node cluster check")
             assert s3(kubelet.url("objstore") + "/box/before") == body
+
+
+def check_backup(kubelet):
+    def metrics():
+        return kubelet.network.curl(kubelet.url("objstore") + "/_/metrics").stdout
+
+    assert "\nobjstore_backup_overdue 1" in metrics()
+    kubelet.run_cron_job("objstore-backup")
+    kubelet.wait(lambda: "\nobjstore_backup_overdue 0" in metrics())
 
 
 def storage_pods(kubelet):
@@ -246,13 +260,14 @@ def test_one_node_generates_its_keys_and_keeps_its_data(kubelet, pattern, tmp_pa
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
     files = make_certificates(tmp_path)
     api.create_secret("tls", {"tls.crt": files.cert.read_text(), "tls.key": files.key.read_text()})
-    notes = api.deploy(*QUICK, "tls.existingSecret=tls").stdout
+    notes = api.deploy(*QUICK, *BACKUP, "tls.existingSecret=tls").stdout
     kubelet.wait_until_ready(1)
     show_keys = notes.partition("exec objstore-0 -- ")[2].splitlines()[0]
     stored = tomllib.loads(kubelet.execute("objstore-0", show_keys))
     keys = stored["access_key"], stored["secret_key"]
     assert keys[1] not in logs(kubelet.pod("objstore-0").container)
     s3(kubelet.url("objstore") + "/box/key", put=body, keys=keys)
+    check_backup(kubelet)
 
     old = kubelet.pod("objstore-0")
     api.deploy("image.tag=next")

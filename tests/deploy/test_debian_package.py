@@ -21,6 +21,12 @@ WITHOUT_SYSTEMD = """
     install --directory --owner objstore /var/lib/objstore
     setpriv --reuid objstore --regid objstore --clear-groups $(sed -n 's/^ExecStart=//p' /lib/systemd/system/objstore.service) &
     until objstore-node healthcheck; do kill -0 $!; sleep 0.5; done
+    test ! -e /etc/systemd/system/timers.target.wants/objstore-backup.timer
+    unit=/lib/systemd/system/objstore-backup.service
+    export $(sed -n 's/^Environment=//p' $unit)
+    install --directory --owner objstore $BACKUP_TO
+    setpriv --reuid objstore --regid objstore --clear-groups sh -c "$(sed -n 's/^ExecStart=//p' $unit)"
+    objstore-node status --config /etc/objstore/objstore.toml | grep '^Last backup'
     kill $!
     wait $!
     dpkg --purge objstore

@@ -104,6 +104,7 @@ CASES = [
     ("ScrubFoundDamage", 5, {"objstore_scrub_found": "0 0 2x9"}),
     ("", 400, {"objstore_scrub_found": "0 0 2x500"}),
     ("ScrubOverdue", 61, {"objstore_scrub_overdue": "1x70"}),
+    ("BackupOverdue", 16, {"objstore_backup_overdue": "1x20"}),
     ("JobFailing", 35, {"objstore_job_errors": "0+1x40"}),
     ("", 35, {"objstore_job_errors": "0 1x40"}),
     ("LifecycleStalled", 125, {"objstore_lifecycle_lag_seconds": "90000x130"}),

@@ -76,6 +76,7 @@ NODE_JOBS = {
     "trash-purger",
     "clock-guard",
     "key-monitor",
+    "backup-monitor",
     "drive-gauges",
     "repair-gauges",
     "scrub-status",
@@ -187,6 +188,7 @@ def test_backend(backend, workers, code):
         check_warnings(store, workers)
         check_request_metrics(store)
         check_rejected_requests(store)
+        check_backup_record(store, Path(folder))
         check_iam_changes(store)
         check_catalog_metrics(store, is_replicated=backend != "single")
         check_jobs(store)
@@ -734,6 +736,20 @@ def check_scrub(store, code, options, *, replaces_file):
         assert (repaired >= 2, lost, shard.read_bytes()) == (True, set(), intact)
         assert ("the scrub found damage" in store.log(last)) == replaces_file
         assert s3.get_object(Bucket="scrub", Key="inline")["Body"].read() == bytes(10)
+
+
+def check_backup_record(store, folder):
+    def times():
+        return {store.admin(node, "health")["backup"]["finished"] for node in store.nodes}
+
+    assert times() == {None}
+    source = store._peer_options(0) if len(store.nodes) > 1 else map(str, store.directories(0))
+    done = store.run(CURRENT, "backup", *source, "--to", str(folder / "backups"), "--json")
+    assert json.loads(done.stdout)["is_recorded"], done.stderr
+    (finished,) = wait_until(times, accept=all)
+    assert totals(store)["objstore_backup_finished_seconds"] == pytest.approx(
+        len(store.nodes) * finished / 1000
+    )
 
 
 def check_offline_drive(store):

@@ -89,6 +89,22 @@ gateways:
   priorityClassName: ""
   podAnnotations: {}
 
+# A CronJob that runs `objstore-node backup`.
+backup:
+  enabled: false
+  # The volume claim for the backups. Create it yourself, preferably on other storage than the store's.
+  existingClaim: ""
+  schedule: "0 2 * * *"
+  # The longest time between two runs of the schedule. It sets backup_interval_s, with which a missed backup is reported.
+  interval: 1d
+  keep: 14
+  # A run is stopped after this time, so that one that hangs does not block the next.
+  deadlineSeconds: 72000
+  # More options, such as [--verify-percent, "10"].
+  extraArgs: []
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+
 # On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true

@@ -43,12 +43,14 @@ async def status(client: api.Client, *, is_json: bool) -> int:
         [space_line(**space)] if space else (),
         *(one.lines() for one in (policies.policy_warnings if policies else ())),
         report.fault_tolerance.lines() if report.fault_tolerance else (),
+        report.backup.lines() if report.backup else (),
         [f"Health: {report.health}"],
     )
     document = api.raw(cluster) | (api.raw(activity) if activity else {}) | space
     document |= api.raw(policies) if policies else {"policy_warnings": []}
     document |= {"health": report.health, "problems": _by_name(report)}
     document["fault_tolerance"] = msgspec.to_builtins(report.fault_tolerance)
+    document["backup"] = msgspec.to_builtins(report.backup)
     echo_response(document, map(with_store, lines), is_json=is_json)
     if client.has_store_open:
         echo("No server is running. This is the state of the stopped store.", err=True)

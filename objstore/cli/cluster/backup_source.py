@@ -30,6 +30,7 @@ from objstore.integrity.backup.cluster_control import ControlExport
 from objstore.integrity.backup.cluster_spool import Spool
 from objstore.membership.control.backup import SavedControl, decode_saved
 from objstore.membership.control.rebuild import fetch_saved
+from objstore.membership.health.backups import RECORD_BACKUP
 from objstore.membership.joining.root_keys import unseal_root_keys
 from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
 from objstore.model.errors import CorruptRecord, ObjstoreError
@@ -84,6 +85,18 @@ class RemoteCluster:
         async with self._stack:
             await self._dial()
             yield
+
+    async def record_backup(self) -> None:
+        """Connect again, and tell any node that a backup is complete. Raises `StartupError`."""
+        self._peers = self._peers_at([peer.address for peer in self._peers.others])
+        errors: dict[str, ObjstoreError] = {}
+        async with self.connect():
+            for peer in self._reachable():
+                try:
+                    return await RECORD_BACKUP.call(peer, None)
+                except ObjstoreError as error:
+                    errors[peer.address] = error
+            raise self._unavailable("no node can write to etcd", errors)
 
     async def control(self) -> ControlExport:
         saved, warning = await self._export()

@@ -78,6 +78,7 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
         for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
             if progress is not None:
                 yield f"{job}: {progress_text(progress)}"
+        yield from self.backup.lines() if self.backup else ()
         yield f"Health: {self.health}"
         if self.fault_tolerance is not None:
             yield from self.fault_tolerance.lines()

@@ -177,6 +177,12 @@ class StorageSettings:
         danger="At a low rate, a pass can take longer than the interval.",
         least=1,
     )
+    backup_interval_s: float = shared(
+        Kind.SECONDS,
+        "How often you run `objstore-node backup`, such as `1d`. The status and an alert report an overdue backup if none has "
+        "been complete for 1.25 intervals. This starts no backups. 0 turns the check off.",
+        default=0.0,
+    )
     reserve_bytes: int = per_node(
         Kind.BYTES,
         "Free space to keep on each drive. Below it, writes are rejected and deletes still work. 0 selects 2% of the "

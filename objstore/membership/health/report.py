@@ -12,6 +12,7 @@ import msgspec
 from objstore.cluster.feature_level import LevelStatus
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.heal_progress import HealingStatus
+from objstore.membership.health.backups import BackupStatus
 from objstore.membership.health.diagnosis import LINKS, UNRECOVERABLE, Problem, Severity, attempt
 from objstore.membership.health.redundancy import Redundancy, line_of
 from objstore.model.fault_tolerance import FaultTolerance
@@ -48,6 +49,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     healing: HealingStatus | None = None
     etcd_versions: Mapping[str, str] = {}
     """By node address."""
+    backup: BackupStatus | None = None
 
     def problem(self, *names: str) -> Problem | None:
         return next((one for one in self.problems if one.name in names), None)
@@ -96,6 +98,7 @@ class HealthChecks:
     safety: _Check[Redundancy | None] = _nothing
     feature_level: _Check[LevelStatus | None] = _nothing
     etcd_versions: _Check[Mapping[str, str] | None] = _nothing
+    backup: _Check[BackupStatus | None] = _nothing
 
     async def report(self) -> HealthReport:
         """Run all checks. One that fails or takes too long becomes a problem."""
@@ -107,6 +110,7 @@ class HealthChecks:
             tolerance = start(attempt("the fault tolerance", self.fault_tolerance, failed))
             level = start(attempt("the feature level", self.feature_level, failed))
             versions = start(attempt("the versions of etcd", self.etcd_versions, failed))
+            backup = start(attempt("the last backup", self.backup, failed))
         # This comes later, so that it counts the losses of every rebuild that `safety` shows as finished.
         healing = await attempt("the unrecoverable objects", self.healing, failed)
         nodes = await attempt("the nodes", self.nodes, failed)
@@ -117,6 +121,7 @@ class HealthChecks:
             feature_level=level.result(),
             fault_tolerance=tolerance.result(),
             healing=healing,
+            backup=backup.result(),
             etcd_versions=versions.result() or {},
         )
         return conclude(report)
@@ -161,6 +166,8 @@ def _problems(report: HealthReport) -> Iterator[Problem]:
     if report.healing and (count := report.healing.unrecoverable):
         text = f"{counted(count, 'damaged object')} cannot be repaired; `objstore-node scrub list` shows which"
         yield Problem(name=UNRECOVERABLE, text=text)
+    if report.backup and report.backup.is_overdue:
+        yield Problem(name="backup", text=report.backup.problem())
     if tolerance := report.fault_tolerance:
         guarantees = tolerance.no_data_loss, tolerance.reads, tolerance.writes
         for (name, text), limits in zip(_FAILING.items(), guarantees, strict=True):

@@ -44,6 +44,14 @@ find nothing under `helm template`.
 {{- if gt (int .Values.gateways.minReplicas) (int .Values.gateways.maxReplicas) -}}
 {{- fail "gateways.minReplicas is above gateways.maxReplicas." -}}
 {{- end -}}
+{{- if (.Values.backup).enabled -}}
+{{- if not .Values.backup.existingClaim -}}
+{{- fail "backup.enabled needs backup.existingClaim, the name of a volume claim for the backups." -}}
+{{- end -}}
+{{- if and (eq $nodes 1) (or (not .Values.persistence.enabled) (eq .Values.persistence.accessMode "ReadWriteOncePod")) -}}
+{{- fail "The backup of one node mounts its volumes, so backup.enabled needs persistence.enabled and the access mode ReadWriteOnce." -}}
+{{- end -}}
+{{- end -}}
 {{- if and .Values.ingress.enabled (not .Values.ingress.host) -}}
 {{- fail "ingress.enabled needs ingress.host, the host name for S3." -}}
 {{- end -}}
@@ -59,6 +67,7 @@ find nothing under `helm template`.
   "witness" "every storage pod holds data"
   "control" "the storage pods run etcd"
   "dev" "its root keys are public"
+  "throwaway" "it accepts any credentials. For temporary data, set persistence.enabled to false"
   "cluster_secret" "use clusterSecret.existingSecret"
   "root_access_key" "use rootKeys.existingSecret"
   "root_secret_key" "use rootKeys.existingSecret"

@@ -1,4 +1,4 @@
-{{/* The parts that storage pods and gateway pods share. */}}
+{{/* The parts that the pods share. */}}
 
 {{/* Takes a list: the root context, and .Values.storage or .Values.gateways. */}}
 {{- define "objstore.podSpec" -}}
@@ -16,9 +16,8 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end -}}
 
-{{- define "objstore.container" -}}
+{{- define "objstore.program" -}}
 {{- $image := .Values.image -}}
-{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
 name: objstore
 image: "{{ $image.repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}"
 imagePullPolicy: {{ $image.pullPolicy }}
@@ -26,6 +25,11 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{- define "objstore.container" -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+{{ include "objstore.program" . }}
 ports:
   - {name: s3, containerPort: 9000}
   - {name: console, containerPort: 9001}
@@ -60,6 +64,9 @@ readinessProbe:
 {{- if .Values.tls.existingSecret -}}
 {{- $_ := set $settings "tls_cert" "/etc/objstore/tls/tls.crt" -}}
 {{- $_ := set $settings "tls_key" "/etc/objstore/tls/tls.key" -}}
+{{- end -}}
+{{- if (.Values.backup).enabled -}}
+{{- $_ := set $settings "backup_interval_s" .Values.backup.interval -}}
 {{- end -}}
 {{- with .Values.ingress -}}
 {{- if .enabled -}}

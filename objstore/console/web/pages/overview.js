@@ -10,7 +10,7 @@ import {
   readMetrics,
   readNodes,
 } from "../admin.js";
-import { formatBytes } from "../format.js";
+import { formatBytes, formatFullTime } from "../format.js";
 import { Button } from "../parts/button.js";
 import { copy } from "../parts/clipboard.js";
 import { Failure } from "../parts/failure.js";
@@ -109,7 +109,7 @@ export function Page() {
       { class: "tiles" },
       isOperator
         ? [
-            tile("overview.health", health, (data) => h(Health, { health: data.health, cluster: cluster.data })),
+            tile("overview.health", health, (data) => h(Health, { ...data, cluster: cluster.data })),
             tile("overview.stored", capacity, (data) => h(Stored, data)),
             tile("overview.capacity", capacity, (data) => h(Capacity, data)),
           ]
@@ -136,13 +136,14 @@ const tile = (title, loaded, draw) =>
     showLoaded(loaded, (data) => data && draw(data)),
   );
 
-/** @param {{health: Api.HealthReport["health"], cluster?: Api.Cluster | null}} props */
-function Health({ health, cluster }) {
+/** @param {Api.HealthReport & {cluster?: Api.Cluster | null}} props */
+function Health({ health, backup, cluster }) {
   const [all, count] = [cluster?.drives.length ?? 0, cluster?.drives.filter((drive) => !drive.is_up).length];
   return [
     h("p", { class: `figure ${HEALTH_KINDS[health]}` }, t(health === "healing" ? health : `overview.${health}`)),
     cluster && h("p", null, count ? t("drives.away", { count, all }) : t("drives.all", { count: all })),
     cluster && h("p", { class: "quiet" }, schemeWords(cluster.scheme)),
+    backup?.finished && h("p", { class: "quiet" }, t("overview.backup", { time: formatFullTime(new Date(backup.finished)) })),
   ];
 }
 

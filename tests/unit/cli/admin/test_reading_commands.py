@@ -1,4 +1,7 @@
-"""A command that reads changes no file of a store and keeps no server from starting, whoever runs it."""
+"""A command that reads changes no file of a store and keeps no server from starting, whoever runs it.
+
+`backup` writes only its record.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ from objstore.cli.main import cli
 from objstore.drives.read_only import read_files, require_unchanged
 from objstore.model.startup import StartupError
 from objstore.sqlite.file import open_reader
-from objstore.storage.layout import IDENTITY_NAME
+from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME
 from objstore.storage.posix_drive import is_served
 from tests.http.conftest import open_web
 from tests.kit.machines.layouts import SPREAD
@@ -150,6 +153,10 @@ def test_reading_in_every_state(home, closed_address, monkeypatch, count) -> Non
                 if not line.startswith(without):
                     with as_user(uid):
                         result = run(line, directories, home / f"backups-{uid}")
+                    if line.startswith("backup") and state is files:
+                        assert not strangers(directories)
+                        record = {str(at / n) for at in directories for n in ("", LAST_BACKUP_NAME)}
+                        before |= {n: one for n, one in files(directories).items() if n in record}
                     assert state(directories) == before, (line, uid)
                     yield line, result
 

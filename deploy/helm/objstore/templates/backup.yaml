@@ -1,0 +1,76 @@
+{{- if (.Values.backup).enabled }}
+{{- $name := include "objstore.name" . -}}
+{{- $isCluster := include "objstore.isCluster" . -}}
+{{- $backup := .Values.backup -}}
+{{- $drives := until (ternary (int .Values.persistence.drives) 0 (empty $isCluster)) -}}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name | trunc 45 | trimSuffix "-" }}-backup
+  labels: {{- include "objstore.labels" . | nindent 4 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      # Each incomplete attempt would count toward --keep.
+      backoffLimit: 0
+      activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
+      template:
+        metadata:
+          # Another name than the servers', so that no Service selects this pod.
+          labels:
+            app.kubernetes.io/name: objstore-backup
+            app.kubernetes.io/instance: {{ quote .Release.Name }}
+        spec:
+          {{- include "objstore.podSpec" (list . .Values.storage) | nindent 10 }}
+          restartPolicy: Never
+          {{- if not $isCluster }}
+          # It shares the server's volumes and file locks.
+          affinity:
+            podAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                - topologyKey: kubernetes.io/hostname
+                  labelSelector:
+                    matchLabels: {{- include "objstore.storageSelector" . | nindent 22 }}
+          {{- end }}
+          containers:
+            - {{ include "objstore.program" . | indent 14 | trim }}
+              args:
+                {{- if $isCluster }}
+                - sh
+                - -c
+                # Any node that responds will do.
+                - |
+                  export OBJSTORE_CLUSTER_SECRET_FILE=/etc/objstore/cluster/cluster.key
+                  for pod in {{ until (int .Values.storage.nodes) | join " " }}; do
+                    export OBJSTORE_PEER_ADDRESS={{ $name }}-$pod.{{ include "objstore.peerDomain" . }}:9002
+                    objstore-node cluster status
+                    [ $? -ge 2 ] || break
+                  done
+                  exec objstore-node "$0" "$@"
+                {{- end }}
+                - backup
+                - --to=/backup/{{ $name }}
+                - --keep={{ int $backup.keep }}
+                {{- range $drives }}
+                - /data/{{ . }}
+                {{- end }}
+                {{- range $backup.extraArgs }}
+                - {{ quote . }}
+                {{- end }}
+              env: {{ toJson .Values.extraEnv }}
+              resources: {{ toJson $backup.resources }}
+              volumeMounts:
+                - {name: objstore-backup, mountPath: /backup}
+                {{- range $drives }}
+                - {name: drive-{{ . }}, mountPath: /data/{{ . }}}
+                {{- end }}
+                {{- include "objstore.volumeMounts" . | nindent 16 }}
+          volumes:
+            - {name: objstore-backup, persistentVolumeClaim: {claimName: {{ quote $backup.existingClaim }}}}
+            {{- range $drives }}
+            - {name: drive-{{ . }}, persistentVolumeClaim: {claimName: drive-{{ . }}-{{ $name }}-0}}
+            {{- end }}
+            {{- include "objstore.volumes" . | nindent 12 }}
+{{- end }}

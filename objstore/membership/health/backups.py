@@ -1,0 +1,126 @@
+"""The backup monitor: compares the time of the last complete backup with `backup_interval_s`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from objstore.cluster.control.keys import LAST_BACKUP_KEY
+from objstore.config.quantities import format_duration
+from objstore.drives.last_backup import decode_time, encode_time, read_last_backup
+from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.observability.metrics import Gauge
+from objstore.rpc.method import Method
+
+if TYPE_CHECKING:
+    from objstore.cluster.control.store import ControlStore
+    from objstore.drives.directories import DataDirectories
+    from objstore.storage.posix_drive import PosixDrive
+
+__all__ = ["RECORD_BACKUP", "BackupMonitor", "BackupStatus"]
+
+RECORD_BACKUP: Final = Method[None, None]("backup.record", 15.0)
+_OVERDUE_INTERVALS: Final = 1.25
+"""A backup may take longer than the previous one, and a day may have 25 hours."""
+_DRIVE_S: Final = 2.0
+
+
+class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The last complete backup."""
+
+    finished: Instant | None = None
+    """Null if none is recorded."""
+    interval_s: float = 0.0
+    """The setting `backup_interval_s`; 0 if no backups are expected."""
+    is_overdue: bool = False
+
+    def lines(self) -> Iterator[str]:
+        if self.finished:
+            yield f"Last backup: {datetime.fromtimestamp(self.finished // MS_PER_SECOND, UTC):%F %T} UTC"
+
+    def problem(self) -> str:
+        found = (
+            "the last complete one was not in that time" if self.finished else "none is recorded"
+        )
+        return (
+            f"a backup is overdue: one is expected every {format_duration(self.interval_s)}, and {found}. "
+            "Run the backup job, and read its output"
+        )
+
+
+class BackupMonitor(Job):
+    """Reads the record from the `directories` of a standalone store, and otherwise from the control store."""
+
+    name = "backup-monitor"
+    scope = Scope.NODE
+
+    def __init__(
+        self,
+        control: ControlStore,
+        directories: DataDirectories | None,
+        clock: Clock,
+        expected_s: float,
+    ) -> None:
+        super().__init__()
+        self.interval_s = 10.0 if expected_s else 60.0
+        self._control = control
+        self._directories = directories
+        self._clock = clock
+        self._expected_s = expected_s
+        self._finished = Instant(0)
+
+    async def record(self, _request: None) -> None:
+        """Use the cluster's time, because the backup can run on any machine."""
+        await self._control.put(LAST_BACKUP_KEY, encode_time(self._clock.now()))
+
+    async def work(self) -> JobState:
+        if self._directories is None:
+            # A listing reads only the mirror. Other checks report it if that fails.
+            with suppress(ObjstoreError):
+                items = await self._control.list(LAST_BACKUP_KEY, limit=1)
+                self._finished = decode_time(items[0].value if items else b"")
+        else:
+            drives = [one.drive for one in self._directories.listed if one.drive]
+            times = await asyncio.gather(*map(_time_on, drives))
+            self._finished = max((one for one in times if one is not None), default=self._finished)
+        return JobState.IDLE
+
+    async def check(self) -> BackupStatus:
+        await self.work()
+        return BackupStatus(
+            finished=self._finished or None,
+            interval_s=self._expected_s,
+            is_overdue=self._is_overdue(),
+        )
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_backup_finished_seconds",
+            "Unix time at which the last complete backup finished; 0 if none is recorded.",
+            lambda: self._finished / MS_PER_SECOND,
+        )
+        yield Gauge(
+            "objstore_backup_overdue",
+            "1 if backup_interval_s is set, and no backup has been complete for 1.25 intervals.",
+            lambda: float(self._is_overdue()),
+        )
+
+    def _is_overdue(self) -> bool:
+        """A record from a clock that was far ahead must not hide missed backups."""
+        age_s = abs(self._clock.now() - self._finished) / MS_PER_SECOND
+        return 0 < self._expected_s * _OVERDUE_INTERVALS < age_s
+
+
+async def _time_on(drive: PosixDrive) -> Instant | None:
+    with suppress(ObjstoreError, TimeoutError):
+        async with asyncio.timeout(_DRIVE_S):
+            return await drive.run(partial(read_last_backup, drive.directory))
+    return None
