@@ -36,6 +36,7 @@ FEATURES = (
     "e2e/test_restart.py",
     "e2e/test_rules_of_objects_and_lists.py",
     "e2e/test_rules_servers_get_wrong.py",
+    "e2e/test_throwaway.py",
     "e2e/test_tls_version.py",
     "e2e/test_trusted_proxies.py",
     "e2e/test_virtual_hosts.py",

@@ -79,6 +79,7 @@ Ctrl-C, SIGTERM or closing the terminal stops the server after in-flight request
 \b
 Examples:
   objstore-node serve --dev
+  objstore-node serve --throwaway --bucket photos
   objstore-node serve ./data
   objstore-node serve ./data --bucket photos --bucket backups
   objstore-node serve /mnt/a /mnt/b /mnt/c --address 0.0.0.0:9000
@@ -116,6 +117,7 @@ Examples:
 """
 _COMMON_SETTINGS = frozenset(
     {"address", "console_address", "buckets", "region", "tls_cert", "tls_key", "workers", "dev"}
+    | {"throwaway"}
 )
 _MINIO_KEYS = (
     *("MINIO_ROOT_USER", "MINIO_ROOT_USER_FILE", "MINIO_ACCESS_KEY", "MINIO_ACCESS_KEY_FILE"),
@@ -267,6 +269,10 @@ def run_node(
 
         open_here = partial(open_imported, open_here, ignore_etags=ignore_etags, targets=targets)
     with startup_errors_logged(settings.log):
+        if settings.throwaway:
+            from objstore.testing.process.throwaway import throwaway_node  # noqa: PLC0415
+
+            settings, open_here = throwaway_node(settings, open_here)
         return run(settings, open_here, announce=announce, started_s=_STARTED_S)
 
 
@@ -295,6 +301,10 @@ def prepare_start(settings: Settings, command: str = "serve") -> None:
         append_always(stream)
     configure_logs(settings.log)
     log_late_directories()
+    if settings.throwaway:
+        from objstore.testing.process.throwaway import relax_limits  # noqa: PLC0415
+
+        relax_limits()
     with startup_errors_logged(settings.log):
         if problems := check(settings):
             raise StartupError(*problems, next_step=f"see `objstore-node {command} --help`")

@@ -161,7 +161,7 @@ def _translate(
     load = partial(load_settings, flags=_flags(options), environ=environ, is_server=is_server)
     given = load(defaults=defaults)
     arguments = volumes or variables.words("MINIO_VOLUMES")
-    if not (arguments or given.storage.dirs or given.cluster.join or given.dev):
+    if not (arguments or given.storage.dirs or given.cluster.join or given.dev or given.throwaway):
         raise StartupError(
             "no volume is given",
             next_step="name a directory, as in `objstore-node server /data`, or set MINIO_VOLUMES",

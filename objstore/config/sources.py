@@ -89,7 +89,7 @@ def with_volumes(
     settings: Settings, volumes: Sequence[Path], *, is_server: bool = False
 ) -> Settings:
     """Return the settings with the data directories of these volumes. A starting server first finds those that hang."""
-    if is_server and not settings.dev:
+    if is_server and not (settings.dev or settings.throwaway):
         if settings.storage.drive_sleep:
             timeouts.allow_spin_up()
         is_pair = len(volumes) == 2

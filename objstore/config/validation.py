@@ -190,9 +190,22 @@ def _choices(settings: Settings) -> Iterator[str]:
             yield f"{row.name}: {value!r} is not one of {', '.join(row.choices)}"
 
 
+def _throwaway(settings: Settings) -> Iterator[str]:
+    storage = settings.storage
+    conflicts = {f"the directory {path}": True for path in storage.dirs} | {
+        "join": settings.cluster.join,
+        "store_id": storage.store_id,
+        "import_minio": storage.import_minio,
+        "workers": settings.workers > 1,
+    }
+    names = ", ".join(name for name, value in conflicts.items() if value)
+    if settings.throwaway and names:
+        yield f"throwaway: this is one process with temporary data, which never opens an existing store. Remove it, or {names}"
+
+
 def _directories(settings: Settings) -> Iterator[str]:
     dirs = settings.storage.dirs
-    if not dirs and not settings.dev and not settings.cluster.join:
+    if not (dirs or settings.dev or settings.throwaway or settings.cluster.join):
         yield "dirs: name at least one directory for the data, or use --dev for temporary data"
     for path, times in Counter(path.absolute() for path in dirs).items():
         if times > 1:
@@ -333,6 +346,7 @@ def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:
 
 
 _RULES = (
+    _throwaway,
     _directories,
     _volumes,
     _addresses,

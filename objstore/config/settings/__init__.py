@@ -88,6 +88,12 @@ class Settings:
         default=False,
         danger="The keys are public, so every user of this machine has full access.",
     )
+    throwaway: bool = per_node(
+        Kind.FLAG,
+        "Run a server for tests: its data is temporary and never synced, and it accepts any credentials. It takes no directory.",
+        default=False,
+        danger="Anyone who can reach the server has full access, and all data is deleted when it stops.",
+    )
 
 
 @cache
