@@ -179,7 +179,7 @@ class StorageSettings:
     )
     backup_interval_s: float = shared(
         Kind.SECONDS,
-        "How often you run `objstore-node backup`, such as `1d`. The status and an alert report an overdue backup if none has "
+        "How often you back up the store, such as `1d`. The status and an alert report an overdue backup if none has "
         "been complete for 1.25 intervals. This starts no backups. 0 turns the check off.",
         default=0.0,
     )
