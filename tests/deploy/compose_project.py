@@ -16,10 +16,11 @@ from tests.deploy.service_network import ServiceNetwork
 from tests.needs import ROOT, program, require
 
 
-def read_config(name, **variables):
+def read_config(name, overrides=(), **variables):
     require("compose")
     file = ROOT / "deploy/compose" / name / "compose.yaml"
     command = [program("docker-compose"), "--env-file=/dev/null", "--file", file]
+    command += [f"--file={file.with_name(one)}" for one in overrides]
     command += ["config", "--format=json"]
     return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 
@@ -74,14 +75,14 @@ class Project:
 
 
 @contextmanager
-def project(name, directory, *, restarts=1, **variables):
-    done = read_config(name, **variables)
+def project(name, directory, *, restarts=1, overrides=(), **variables):
+    done = read_config(name, overrides, **variables)
     assert (done.returncode, done.stderr) == (0, "")
     config, prefix = json.loads(done.stdout), f"objstore-test-{uuid.uuid4().hex[:12]}-"
     for service in config["services"].values():
         assert {port["host_ip"] for port in service.get("ports", ())} <= {"127.0.0.1"}
         for volume in service["volumes"]:
-            assert volume["type"] == "volume" or Path(volume["source"]).is_file()
+            assert volume["type"] == "volume" or Path(volume["source"]).exists()
     built_image()
     with ExitStack() as stack:
         volumes = [prefix + volume for volume in config["volumes"]]

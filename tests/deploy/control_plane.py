@@ -72,7 +72,7 @@ class Kubernetes:
 
     def deploy(self, *values: str, check: bool = True):
         """Install or upgrade the release `objstore`, keeping its earlier values."""
-        options = [f"--set={value}" for value in values]
+        options = [value if value.startswith("--") else f"--set={value}" for value in values]
         command = ["upgrade", "--install", "--reset-then-reuse-values", "objstore", CHART]
         return self.run("helm", *command, *options, check=check)
 

@@ -119,6 +119,10 @@ class Kubelet:
         volumes = {volume["name"]: volume for volume in spec["volumes"]}
         for mount in container["volumeMounts"]:
             source = self._volume(volumes[mount["name"]], host, user["fsGroup"])
+            for item in volumes[mount["name"]].get("downwardAPI", {}).get("items", ()):
+                annotation = item["fieldRef"]["fieldPath"].split("'")[1]
+                (source / item["path"]).write_text(manifest["metadata"]["annotations"][annotation])
+                (source / item["path"]).chmod(0o644)
             mode = "ro" if mount.get("readOnly") else "rw"
             options.append(f"--volume={source}:{mount['mountPath']}:{mode}")
         started = self._containers.start(built_image(), *container["args"], options=options)
@@ -126,6 +130,9 @@ class Kubelet:
 
     def _variables(self, container: dict, fields: dict[str, str]):
         found = {}
+        for source in container.get("envFrom", ()):
+            data = self.api.get(f"secrets/{source['secretRef']['name']}")["data"]
+            found |= {name: base64.b64decode(value).decode() for name, value in data.items()}
         for variable in container.get("env", ()):
             match variable:
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:

@@ -17,6 +17,7 @@ from objstore import __version__
 from objstore.cluster.peers.secret import new_secret
 from tests.deploy.containers import Containers, built_image, logs
 from tests.deploy.control_plane import CHART, RARE_COLLECTIONS, control_plane
+from tests.deploy.example_setup import EXAMPLE, SECRETS, check_example
 from tests.deploy.kubelet import Kubelet
 from tests.deploy.service_network import ACCESS_KEY, SECRET_KEY, ServiceNetwork
 from tests.kit.clients.certificates import make_certificates
@@ -27,7 +28,9 @@ WITH_PROCEDURES = bool(os.environ.get("OBJSTORE_CHART_PROCEDURES"))
 CLUSTER = ("storage.nodes=3", "clusterSecret.existingSecret=cluster")
 QUICK = ("settings.drain_delay_s=0", "settings.buckets={box}")
 BACKUP = ("backup.enabled=true", "backup.existingClaim=backups")
+SETUP = (f"--set-file=setup.file={EXAMPLE}", "setup.existingSecret=users")
 EVERYTHING = (
+    *SETUP,
     *CLUSTER,
     *BACKUP,
     *("rootKeys.existingSecret=root", "tls.existingSecret=tls", "gateways.enabled=true"),
@@ -48,7 +51,7 @@ EVERYTHING = (
 def render(*values, chart=CHART, release="objstore"):
     require("helm")
     command = [program("helm"), "template", release, chart, "--kube-version=1.29.0"]
-    command += [f"--set={value}" for value in values]
+    command += [value if value.startswith("--") else f"--set={value}" for value in values]
     return subprocess.run(
         command, env=RARE_COLLECTIONS, capture_output=True, text=True, check=False
     )
@@ -62,10 +65,11 @@ def api_server(etcd, tmp_path_factory):
 
 @pytest.fixture
 def api(api_server):
-    """A namespace with the Secrets `cluster` and `root`."""
+    """A namespace with the Secrets `cluster`, `root` and `users`."""
     client = api_server.new_namespace()
     client.create_secret("cluster", {"cluster.key": new_secret(os.urandom(32)).text + "\n"})
     client.create_secret("root", {"access-key": ACCESS_KEY, "secret-key": SECRET_KEY + "\n"})
+    client.create_secret("users", SECRETS)
     return client
 
 
@@ -100,6 +104,7 @@ def test_invalid_values_are_rejected_with_the_cause() -> None:
         ([*CLUSTER, "storage.drained={objstore-2}"], "objstore-2, which still runs"),
         (["backup.enabled=true"], "needs backup.existingClaim"),
         ([*BACKUP, "persistence.accessMode=ReadWriteOncePod"], "mounts its volumes"),
+        (["setup.file=setup.toml"], "Use --set-file"),
         (["settings.dirs={/tmp}"], "use persistence.drives"),
         (["extraEnv[0].name=OBJSTORE_ROOT_SECRET_KEY_FILE"], "use rootKeys.existingSecret"),
         ([*EVERYTHING, "ingress.consoleHost=ui.s3.example.com"], "which name buckets"),
@@ -179,13 +184,16 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
 @pytest.mark.usefixtures("own_cluster")
 def test_a_cluster_serves_through_a_gateway_and_survives_new_addresses(kubelet, pattern) -> None:
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
-    api.deploy(*CLUSTER, *QUICK, *BACKUP, "rootKeys.existingSecret=root", "gateways.enabled=true")
+    api.deploy(
+        *CLUSTER, *QUICK, *SETUP, *BACKUP, "rootKeys.existingSecret=root", "gateways.enabled=true"
+    )
     kubelet.wait_until_ready(4)
     kubelet.execute("objstore-0", "objstore-node cluster wait")
     gateway = kubelet.pod("objstore-gateway")
     assert f"//{kubelet.network.address(gateway.host)}:" in kubelet.url("objstore")
     assert "<html" in kubelet.network.curl(kubelet.url("objstore-console")).stdout
     s3(kubelet.url("objstore") + "/box/before", put=body)
+    check_setup(kubelet)
     check_backup(kubelet)
 
     kept = [gateway, kubelet.pod("objstore-0"), kubelet.pod("objstore-1")]
@@ -209,6 +217,13 @@ def test_a_cluster_serves_through_a_gateway_and_survives_new_addresses(kubelet, 
             kubelet.execute("objstore-0", "objstore-node cluster wait --timeout 200")
             kubelet.execute("objstore-0", "objstore-node cluster check")
             assert s3(kubelet.url("objstore") + "/box/before") == body
+
+
+def check_setup(kubelet):
+    check_example(kubelet.network, kubelet.url("objstore"))
+    kubelet.execute(
+        "objstore-0", "objstore-node apply /etc/objstore/setup/setup.toml --data /data/0 --dry-run"
+    )
 
 
 def check_backup(kubelet):
@@ -260,13 +275,14 @@ def test_one_node_generates_its_keys_and_keeps_its_data(kubelet, pattern, tmp_pa
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
     files = make_certificates(tmp_path)
     api.create_secret("tls", {"tls.crt": files.cert.read_text(), "tls.key": files.key.read_text()})
-    notes = api.deploy(*QUICK, *BACKUP, "tls.existingSecret=tls").stdout
+    notes = api.deploy(*QUICK, *SETUP, *BACKUP, "tls.existingSecret=tls").stdout
     kubelet.wait_until_ready(1)
     show_keys = notes.partition("exec objstore-0 -- ")[2].splitlines()[0]
     stored = tomllib.loads(kubelet.execute("objstore-0", show_keys))
     keys = stored["access_key"], stored["secret_key"]
     assert keys[1] not in logs(kubelet.pod("objstore-0").container)
     s3(kubelet.url("objstore") + "/box/key", put=body, keys=keys)
+    check_setup(kubelet)
     check_backup(kubelet)
 
     old = kubelet.pod("objstore-0")

@@ -9,6 +9,7 @@ import pytest
 
 from tests.deploy.compose_project import project, read_config
 from tests.deploy.containers import logs, podman, wait_until
+from tests.deploy.example_setup import SECRETS, check_example
 from tests.deploy.service_network import ACCESS_KEY, SECRET_KEY
 from tests.needs import require
 
@@ -28,6 +29,16 @@ def test_one_node_generates_its_keys_and_keeps_its_data(tmp_path, pattern) -> No
         compose.up("objstore")
         compose.wait_until_healthy("objstore")
         assert s3(compose.url("objstore", 9000) + "/box/key", keys=keys) == body
+
+
+def test_a_healthy_node_has_applied_the_example_setup_file(tmp_path) -> None:
+    with project("single", tmp_path, overrides=["with-setup.yaml"], **SECRETS) as compose:
+        node = compose.up("objstore")
+        compose.wait_until_healthy("objstore")
+        check_example(compose.network, compose.url("objstore", 9000))
+        podman(
+            "exec", node, "objstore-node", "apply", "/etc/objstore/setup/setup.toml", "--data=/data"
+        )
 
 
 def test_grafana_has_no_default_password() -> None:

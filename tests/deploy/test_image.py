@@ -17,12 +17,27 @@ from tests.deploy.containers import (
     podman,
     wait_until_healthy,
 )
+from tests.deploy.example_setup import EXAMPLE, SECRETS, check_example
+from tests.deploy.service_network import ServiceNetwork
 from tests.kit.clients.certificates import make_certificates
 
 pytestmark = pytest.mark.system
 
 KEYS = ["--env=OBJSTORE_ROOT_ACCESS_KEY=admin", "--env=OBJSTORE_ROOT_SECRET_KEY=admin-secret"]
 URL = "http://localhost:9100"
+
+
+def test_variables_alone_start_a_throwaway_server_with_a_setup_file(tmp_path) -> None:
+    image = built_image()
+    variables = SECRETS | {"OBJSTORE_THROWAWAY": "true", "OBJSTORE_SETUP_FILE": "/setup.toml"}
+    with ServiceNetwork(tmp_path, 1) as network, Containers() as containers:
+        host, options = network.attach("s3")
+        options += [f"--env={name}={value}" for name, value in variables.items()]
+        server = containers.start(image, options=[*options, f"--volume={EXAMPLE}:/setup.toml:ro"])
+        wait_until_healthy(server)
+        check_example(network, url := f"http://{network.address(host)}:9000")
+        assert network.s3(f"{url}/uploads/key", keys=("test", "test")) == b"content"
+        assert "THROWAWAY" in logs(server)
 
 
 def test_a_locked_down_container_serves_and_keeps_its_data(tmp_path) -> None:

@@ -33,6 +33,12 @@ tls:
 settings:
   log_format: json
   drain_delay_s: 5
+# Buckets, users and policies, as in docs/setup-file.md. The storage pods apply them before they become ready.
+setup:
+  # The text of a setup file (--set-file setup.file=setup.toml). A change restarts the storage pods.
+  file: ""
+  # Each field of this Secret becomes a variable, for `secret_key = {env = "NAME"}`.
+  existingSecret: ""
 # More environment variables for all pods, in the form of a container's `env`.
 extraEnv: []
 # More volumes for all pods, for settings that name a file.

@@ -44,6 +44,15 @@ find nothing under `helm template`.
 {{- if gt (int .Values.gateways.minReplicas) (int .Values.gateways.maxReplicas) -}}
 {{- fail "gateways.minReplicas is above gateways.maxReplicas." -}}
 {{- end -}}
+{{- with (.Values.setup).file -}}
+{{- if contains "\x00" . -}}
+{{- fail "setup.file is in UTF-16, which Helm cannot store. Save it as UTF-8." -}}
+{{- else if not (regexMatch "[=\\[{]" .) -}}
+{{- fail "setup.file takes the text of a setup file, not its name. Use --set-file setup.file=PATH." -}}
+{{- else if gt (len .) 250000 -}}
+{{- fail "setup.file is larger than 250 kB. Mount it with extraVolumes, and name it in settings.setup_file." -}}
+{{- end -}}
+{{- end -}}
 {{- if (.Values.backup).enabled -}}
 {{- if not .Values.backup.existingClaim -}}
 {{- fail "backup.enabled needs backup.existingClaim, the name of a volume claim for the backups." -}}

@@ -4,6 +4,10 @@
 {{- $storage := .Values.storage -}}
 {{- $drives := until (int .Values.persistence.drives) -}}
 {{- $stopWait := ternary 0 (int $storage.stopWaitSeconds) (empty $isCluster) -}}
+{{- $setup := .Values.setup | default dict -}}
+{{- $annotations := deepCopy ($storage.podAnnotations | default dict) -}}
+{{- /* Unlike a ConfigMap, this leaves each pod the file that it started with, so an invalid one stops only one pod. */ -}}
+{{- with $setup.file }}{{ $_ := set $annotations "objstore/setup" (trimPrefix "\ufeff" .) }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -27,7 +31,7 @@ spec:
   template:
     metadata:
       labels: {{- include "objstore.storageSelector" . | nindent 8 }}
-      {{- with $storage.podAnnotations }}
+      {{- with $annotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
@@ -61,7 +65,13 @@ spec:
             - name: OBJSTORE_JOIN
               valueFrom: {configMapKeyRef: {name: {{ $name }}-nodes, key: join}}
             {{- end }}
+            {{- if $setup.file }}
+            - {name: OBJSTORE_SETUP_FILE, value: /etc/objstore/setup/setup.toml}
+            {{- end }}
             {{- include "objstore.env" . | trim | nindent 12 }}
+          {{- with $setup.existingSecret }}
+          envFrom: [{secretRef: {name: {{ quote . }}}}]
+          {{- end }}
           {{- if $stopWait }}
           # A ready pod may still be catching up, so readiness alone does not show that the next one can stop.
           lifecycle:
@@ -75,7 +85,15 @@ spec:
             - {name: drive-{{ . }}, mountPath: /data/{{ . }}}
             {{- end }}
             {{- include "objstore.volumeMounts" . | nindent 12 }}
+            {{- if $setup.file }}
+            - {name: objstore-setup, mountPath: /etc/objstore/setup, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $setup.file }}
+        - name: objstore-setup
+          downwardAPI:
+            items: [{path: setup.toml, fieldRef: {fieldPath: "metadata.annotations['objstore/setup']"}}]
+        {{- end }}
         {{- include "objstore.volumes" . | nindent 8 }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
