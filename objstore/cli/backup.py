@@ -222,6 +222,7 @@ def backup(  # noqa: PLR0913 - one for each option
     try:
         if not dirs and not any(given.values()):
             dirs = _standalone_directories(config)
+        filesystems = _filesystems(dirs)  # now, because a drive may hang after the copy
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
         made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
         if trial_restore:
@@ -249,7 +250,7 @@ def backup(  # noqa: PLR0913 - one for each option
             click.echo("The trial restore read the whole backup.")
         _describe_contents(made.manifest)
         _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
-        if made.manifest.shards and _shares_filesystem(made.folder, dirs):
+        if made.manifest.shards and filesystems & _filesystems([made.folder]):
             click.echo(_SAME_FILESYSTEM)
         result["is_recorded"] = result["is_complete"] and _try_to_record(record)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
@@ -419,12 +420,12 @@ def _describe_verification(manifest: BackupManifest) -> None:
         )
 
 
-def _shares_filesystem(folder: Path, dirs: Sequence[Path]) -> bool:
+def _filesystems(dirs: Sequence[Path]) -> set[int]:
+    found = set()
     for directory in dirs:
         with suppress(OSError):  # A failed drive may be listed.
-            if directory.stat().st_dev == folder.stat().st_dev:
-                return True
-    return False
+            found.add(directory.stat().st_dev)
+    return found
 
 
 def _describe_contents(manifest: BackupManifest) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
+from queue import Empty, SimpleQueue
+from threading import Thread
 from typing import Annotated, Final
 
 import msgspec
@@ -17,6 +19,8 @@ from objstore.storage.publish import replace_file
 
 __all__ = ["decode_time", "encode_time", "read_last_backup", "write_last_backup"]
 
+_FIRST_WRITE_S: Final = 60.0
+_OTHER_WRITES_S: Final = 10.0
 _YEAR_9999_MS: Final = 253_370_764_800_000
 
 
@@ -37,18 +41,28 @@ def decode_time(content: bytes) -> Instant:
 
 
 def write_last_backup(directories: Sequence[Path], finished: Instant) -> None:
-    """Raises `OSError` if no directory takes the file. It belongs to the server's user even if root writes it."""
-    errors = []
+    """Write to all directories at once, because one may hang. Raises `OSError` if none takes the file."""
+    results, errors = SimpleQueue[OSError | None](), list[OSError | None]()
     for directory in directories:
-        try:
-            owner = (directory / IDENTITY_NAME).stat().st_uid
-            replace_file(directory / LAST_BACKUP_NAME, encode_time(finished))
-            if os.geteuid() == 0:
-                os.lchown(directory / LAST_BACKUP_NAME, owner, -1)
-        except OSError as error:
-            errors.append(error)
-    if len(errors) == len(directories):
-        raise errors[0]
+        Thread(target=_write, args=(directory, finished, results), daemon=True).start()
+    with suppress(Empty):
+        for _ in directories:
+            timeout_s = _OTHER_WRITES_S if None in errors else _FIRST_WRITE_S
+            errors.append(results.get(timeout=timeout_s))
+    if None not in errors:
+        raise next(filter(None, errors), TimeoutError("the data directories do not respond"))
+
+
+def _write(directory: Path, finished: Instant, results: SimpleQueue[OSError | None]) -> None:
+    """The file belongs to the server's user even if root writes it."""
+    try:
+        owner = (directory / IDENTITY_NAME).stat().st_uid
+        replace_file(directory / LAST_BACKUP_NAME, encode_time(finished))
+        if os.geteuid() == 0:
+            os.lchown(directory / LAST_BACKUP_NAME, owner, -1)
+        results.put(None)
+    except OSError as error:
+        results.put(error)
 
 
 def read_last_backup(directory: Path) -> Instant:

@@ -62,6 +62,7 @@ def test_made_up_credentials_work_with_every_mechanism(running, keys):
     with httpx.Client(trust_env=False) as web:
         for version in ("s3", "s3v4"):
             s3 = client(running, *keys, version=version)
+            s3.head_object(Bucket="My_Box", Key="k")
             form = s3.generate_presigned_post("My_Box", "k")
             assert web.post(
                 form["url"], data=form["fields"], files={"file": version.encode()}

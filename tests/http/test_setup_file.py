@@ -280,7 +280,8 @@ def test_an_export_builds_a_store_with_the_same_export(opener, tmp_path, closed_
             await api(web, "POST targets", name="hook", kind="webhook", url=url)
             await api(
                 web,
-                "POST targets", name="site",
+                "POST targets",
+                name="site",
                 kind="s3",
                 url=url,
                 options={"access_key": "a", "secret_key": "b"},

@@ -46,7 +46,9 @@ def throwaway_node(settings: Settings, open_node: OpenNode) -> tuple[Settings, O
     storage = replace(settings.storage, dirs=(scratch.path,))
     if storage.trash_retention_s == Settings().storage.trash_retention_s:
         storage = replace(storage, trash_retention_s=60.0)  # long enough for downloads in flight
-    settings = replace(settings, storage=storage, dev=True)
+    settings = replace(
+        settings, storage=storage, s3=replace(settings.s3, signature_v2=True), dev=True
+    )
     return lenient_settings(settings, scratch.path), partial(_open, open_node)
 
 
