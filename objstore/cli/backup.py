@@ -23,6 +23,7 @@ from objstore.config.volumes import concerns_minio, store_directories, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
+from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.integrity.backup.folder import Backup
@@ -214,6 +215,8 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
+    from objstore.cli.hung_directories import surveyed_directories  # noqa: PLC0415 - see the module docstring
+
     if dirs and (config or any(given.values())):
         raise click.UsageError(
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
@@ -222,7 +225,8 @@ def backup(  # noqa: PLR0913 - one for each option
     try:
         if not dirs and not any(given.values()):
             dirs = _standalone_directories(config)
-        filesystems = _filesystems(dirs)  # now, because a drive may hang after the copy
+        dirs = dirs and surveyed_directories(dirs)
+        filesystems = _filesystems(responding(dirs))  # now, because a drive may hang after the copy
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
         made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
         if trial_restore:
@@ -325,7 +329,6 @@ def _save_directories(
     from objstore.drives.last_backup import write_last_backup  # noqa: PLC0415 - likewise
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
-    dirs = store_directories(dirs)
     made = create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
     return made, lambda: write_last_backup(dirs, SystemClock().now())
 

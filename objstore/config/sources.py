@@ -82,6 +82,8 @@ def load_settings(
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     settings = build_settings(values)
+    if "dirs" in only:  # The caller surveys them first, because one may hang.
+        return settings
     return with_volumes(settings, settings.storage.dirs, is_server=is_server)
 
 

@@ -20,6 +20,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Self, TypeAlias
 
@@ -72,8 +73,8 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
-from objstore.survey import hangs
-from objstore.tasks import shielded
+from objstore.survey import attempt, hangs
+from objstore.tasks import Changes, shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
 
@@ -103,7 +104,7 @@ class DataDirectory(Struct):
     """The retry policy for this directory while it is offline after a filesystem error; None otherwise."""
     failures: int = 0
     probe_at: float = 0.0
-    """The monotonic time at which the drive monitor next writes a test file to this directory."""
+    """The monotonic time at which the drive monitor next tests that this directory can be written."""
     is_damaged: bool = False
     """Whether the catalog file on this drive is corrupt."""
     is_suspect: bool = False
@@ -132,6 +133,7 @@ class DataDirectories:
             for planned in plan.places
         ]
         self.drives: dict[DriveId, Drive] = {}
+        self.changes = Changes()
         self.cluster_id = plan.store or os.urandom(16).hex()
         self.node_id = plan.node or NodeId(os.urandom(8).hex())
         """ID of this node, generated at its first startup."""
@@ -300,7 +302,8 @@ class DataDirectories:
         with suppress(OSError, StorageFull):
             for data_dir in online:
                 # Shielded: a late write would overwrite the record of a clean shutdown.
-                await shielded(asyncio.to_thread(self._mark, data_dir, is_closed=False))
+                mark = partial(self._mark, data_dir, is_closed=False)
+                await shielded(asyncio.to_thread(attempt, data_dir.directory, mark))
             await _record_run(control, self._run, [data_dir.drive_id for data_dir in online])
 
     async def is_stale(self, control: ControlStore, data_dir: DataDirectory) -> bool:
@@ -395,6 +398,7 @@ class DataDirectories:
     def take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         drive, data_dir.drive, data_dir.cause = data_dir.drive, None, cause
         self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, cause)
+        self.changes.notify()
         if drive is not None:
             drive.close(cancels=False)
 
@@ -445,17 +449,20 @@ class DataDirectories:
     def put_into_service(self, data_dir: DataDirectory) -> None:
         if data_dir.drive is not None:
             self.drives[data_dir.slot] = data_dir.drive
+            self.changes.notify()
 
     def _open(self, data_dir: DataDirectory, *, expected: DriveId | None = None) -> None:
         try:
-            status = data_dir.directory.stat()
-            drive = PosixDrive.open(
+            status = attempt(data_dir.directory, data_dir.directory.stat)
+            opening = partial(
+                PosixDrive.open,
                 data_dir.directory,
                 cluster_id=self.cluster_id,
                 clock=self.clock,
                 settings=self._settings,
                 system=self._system,
             )
+            drive = attempt(data_dir.directory, opening, PosixDrive.close)
         except (DriveUnavailable, OSError) as error:
             data_dir.cause = str(error)
             return

@@ -14,6 +14,7 @@ from objstore.jobs.heal_progress import HealProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.observability.metrics import Gauge
+from objstore.tasks import until_tick
 
 __all__ = ["COUNTED_MAX", "NO_BUCKET", "Job", "JobState", "JobStatus", "Pause", "Scope"]
 
@@ -111,6 +112,9 @@ class Job(ABC):
         return ()
 
     async def pause(self, seconds: float) -> None:
+        """A pause of whole seconds ends on the nearest half second, when the process wakes anyway."""
+        if self._pause is None and seconds and not seconds % 1:
+            seconds += (until_tick(0.5) + 0.25) % 0.5 - 0.25
         await (self._pause or asyncio.sleep)(seconds)
 
     async def throttle(self, busy_s: float, duty_percent: int = 50) -> None:

@@ -101,6 +101,22 @@ def test_server_starts_and_shuts_down_around_a_hung_drive(three_drives):
         check_all(server, bodies)
 
 
+def test_check_and_backup_treat_a_hung_drive_as_failed(three_drives, tmp_path):
+    directories = three_drives.directories
+    with serving(three_drives, QUICK | BUSY_MACHINE) as server, ThreadPoolExecutor(2) as pool:
+        write(server, "before")
+        three_drives.freeze(0)
+        commands = ["check", *directories], ["backup", *directories, "--to", tmp_path / "backups"]
+        try:
+            results = [*pool.map(lambda words: run_program(words, {}), commands)]
+        finally:
+            three_drives.thaw(0)
+    for done in results:
+        assert done.returncode == 1, done.stdout + done.stderr
+        assert "drive hangs" in done.stdout + done.stderr
+    assert [*tmp_path.glob("backups/2*")]
+
+
 def test_two_idle_drives_that_hang_go_offline_and_return(drives):
     with serving(
         drives, QUICK | BUSY_MACHINE | with_timeouts(hung_s=8.0, drive_probe_s=0.5)
@@ -112,6 +128,19 @@ def test_two_idle_drives_that_hang_go_offline_and_return(drives):
         check_all(server, bodies)
         drives.thaw_all()
         wait_until(lambda: total(server, "objstore_store_drive_up") == 6, lambda: told(server))
+
+
+def test_idle_drives_are_probed_without_writes(three_drives):
+    device = three_drives.directories[0].stat().st_dev
+    file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    read_when = {}
+
+    def has_only_read():
+        read_mib, written_mib = (int(file.read_text().split()[at]) // 2048 for at in (2, 6))
+        return read_mib - read_when.setdefault(written_mib, read_mib) >= 4
+
+    with serving(three_drives, QUICK | BUSY_MACHINE | with_timeouts(latency_round_s=0.03)):
+        wait_until(has_only_read, lambda: str(read_when))
 
 
 def test_idle_drives_sleep_and_may_take_time_to_wake(three_drives):

@@ -19,6 +19,7 @@ import apsw
 from objstore.consensus import ReplicaId
 from objstore.model.errors import Corrupt, CorruptRecord, UnknownFormat
 from objstore.model.names import PartitionId
+from objstore.sqlite.file import FullAtSyncError
 
 __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
@@ -36,7 +37,7 @@ def is_damage(fault: Exception) -> bool:
 
 def is_failure(fault: Exception) -> bool:
     """Return whether an error means that the catalog's filesystem has failed."""
-    return isinstance(fault, _FAILURE)
+    return isinstance(fault, _FAILURE) and not isinstance(fault, FullAtSyncError)
 
 
 def is_unreadable(fault: Exception) -> bool:
@@ -122,7 +123,7 @@ class ReplicaTrust:
 
     def damaged_of(self, replica: ReplicaId) -> Iterator[PartitionId]:
         """Yield the partitions in which the given replica has stopped taking part in consensus because its data is damaged."""
-        return (partition for holder, partition in self._damaged if holder == replica)
+        return (partition for holder, partition in self._damaged.copy() if holder == replica)
 
     def unreadable_of(
         self, replica: ReplicaId, now: float
@@ -131,7 +132,7 @@ class ReplicaTrust:
 
         An I/O error is converted to `CorruptRecord`, because an unreadable sector requires a rebuild just as corruption does.
         """
-        for (holder, partition), (since, cause) in self._unreadable.items():
+        for (holder, partition), (since, cause) in self._unreadable.copy().items():
             if holder == replica and since + SETTLED_S <= now:
                 found = cause if is_damage(cause) else CorruptRecord(f"cannot be read: {cause}")
                 yield partition, found

@@ -14,7 +14,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from itertools import count
 from time import monotonic
@@ -22,6 +22,7 @@ from typing import Final
 
 import structlog
 
+from objstore.child import Child
 from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.observability.metrics import Metrics
@@ -33,7 +34,7 @@ from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
 from objstore.server.workers.program import replacement
-from objstore.tasks import wait_for_event
+from objstore.tasks import Changes, wait_for_event
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 
@@ -66,6 +67,8 @@ class WorkerSetup:
     """Called with the name of each worker process that has exited."""
     starts: Iterator[int] = field(default_factory=lambda: count(1))
     """Numbers the processes."""
+    changes: Changes = field(default_factory=Changes)
+    """Notified when a worker may need an update."""
 
 
 class WorkerSupervisor:
@@ -79,7 +82,7 @@ class WorkerSupervisor:
         """The installed program, if it differs from the running one and keeps the worker from being started."""
         self._setup = setup
         self._stopping = asyncio.Event()
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: Child | None = None
         self._connection: FramedConnection | None = None
         """Set once the current process serves."""
         self._has_exited = False
@@ -127,9 +130,8 @@ class WorkerSupervisor:
             self.kill()
 
     def kill(self) -> None:
-        if self._process is not None and self._process.returncode is None:
-            with suppress(ProcessLookupError):
-                self._process.kill()
+        if self._process is not None:
+            self._process.kill()
 
     async def exited(self) -> None:
         if self._process is not None:
@@ -155,14 +157,13 @@ class WorkerSupervisor:
                 channel = stack.enter_context(closing(ChannelSender()))
                 ours, theirs = map(stack.enter_context, socket.socketpair())
                 descriptors = (theirs.fileno(), setup.page.descriptor, *channel.descriptors)
-                self._process = process = await asyncio.create_subprocess_exec(
+                command = (
                     sys.executable,
                     "-P",  # A file in the working directory must not shadow a module.
                     *("-m", PROGRAM, setup.cluster_id, name),
                     *map(str, (os.getpid(), *descriptors)),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    pass_fds=descriptors,
                 )
+                self._process = process = Child(command, pass_fds=descriptors)
             except OSError as error:
                 return str(error)
             theirs.close()
@@ -192,6 +193,7 @@ class WorkerSupervisor:
                 raise Unavailable("the server is shutting down")
             self._connection = connection
             on_serving()
+            self._setup.changes.notify()
             _log.info("worker_serves", worker=self.number, pid=pid)
             self.first_start.set()
 

@@ -10,12 +10,14 @@ import pytest
 from objstore.cluster.failure_detector import Health
 from objstore.drives import cluster_drives as module
 from objstore.drives.cluster_drives import DIRECTORIES, ClusterDrives
-from objstore.drives.published import PublishedDirectory
+from objstore.drives.published import PublishedDirectory, digest_of
 from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.storage.offline_drive import OfflineDrive
-from objstore.tasks import background
+from objstore.storage.verdict import DriveReport
+from objstore.tasks import Changes, background
+from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 STORE = "s"
 
@@ -46,6 +48,7 @@ class Verdicts:
     def __init__(self, *peers):
         self.others = peers
         self.watch = self
+        self.changes, self.drive_digests = Changes(), {}
 
     def views(self):
         return []
@@ -112,6 +115,31 @@ def test_drives_of_unreachable_node_are_offline_until_it_returns(way, monkeypatc
     asyncio.run(scenario())
 
 
+def test_list_is_fetched_only_when_a_heartbeat_shows_another_one() -> None:
+    async def scenario():
+        peer = FakePeer("far")
+        drives = ClusterDrives(STORE, [peer], verdicts := Verdicts(peer), {})
+
+        async def beat():
+            verdicts.drive_digests["far"] = digest_of(*peer.sites)
+            verdicts.changes.notify()
+            await asyncio.sleep(1.1)
+
+        async with background(drives.follow):
+            peer.has("slot", "one")
+            await beat()
+            peer.has("slot", "two")
+            await asyncio.sleep(60)
+            assert drives["slot"].drive_id == "one"
+            await beat()
+            assert drives["slot"].drive_id == "two"
+            peer.sites = [msgspec.structs.replace(peer.sites[0], report=DriveReport(stalled_s=0.5))]
+            await beat()
+            assert drives.reports()["two"].stalled_s == 0.5
+
+    run_in_virtual_time(scenario())
+
+
 def test_node_with_offline_drive_is_polled_more_often(monkeypatch) -> None:
     """If another node fails just after the drive returns, writes need it."""
     monkeypatch.setattr(module, "_HEALTH_S", 0.001)
@@ -156,11 +184,12 @@ def test_drive_mapping_follows_joining_and_leaving_nodes() -> None:
         leaving.has("old", "one")
         joining.has("new", "two")
         peers = [leaving]
-        drives = ClusterDrives(STORE, peers, Verdicts(leaving, joining), {})
+        drives = ClusterDrives(STORE, peers, verdicts := Verdicts(leaving, joining), {})
         await drives.poll()
         assert list(drives) == ["old"]
         async with background(drives.follow):
             peers[:] = [joining]
+            verdicts.changes.notify()
             while list(drives) != ["new"]:  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0.01)
 
