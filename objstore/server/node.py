@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -111,6 +111,7 @@ async def open_node(
     clock: Clock,
     mode: Mode = Mode.SERVER,
     setup: Setup | None = None,
+    add_targets: Callable[[TargetRegistry], Awaitable[None]] | None = None,
 ) -> AsyncIterator[Node]:
     """Keep a node open for the length of the block. `readiness` shows the progress of its start. Raises `StartupError`."""
     require_sound_table()
@@ -121,20 +122,7 @@ async def open_node(
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness, mode)
         backend = await _open_store(process, settings)
-        ids = await new_ids(in_service(backend.directories), clock)
-        repairer = Repairer(backend.job_catalog, ids, clock)
-        guard = await _open_clock_guard(process, backend)
-        path = await open_request_path(
-            process,
-            backend,
-            ids=ids,
-            on_damage=repairer.report_damage,
-            cluster_id=backend.directories.cluster_id,
-            host_id=_host_id(backend),
-            trusted_time=guard.read,
-            propagate=partial(skip_at_startup, readiness),
-        )
-        repairer.serve(path.data)
+        path, repairer, guard = await _open_path(process, backend)
         folders = await _prepare_store(process, path, backend)
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
@@ -153,7 +141,9 @@ async def open_node(
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
         load = await _node_load(process, backend, path, workers)
-        applied = await _apply_setup(backend, path, setup)
+        if add_targets:  # The setup may refer to them.
+            await add_targets(path.gateway.services.targets)
+        applied = await _apply_setup(process, backend, path, setup)
         await _start_jobs(process, runner, scrub, backend)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
@@ -177,6 +167,26 @@ async def open_node(
         )
 
 
+async def _open_path(
+    process: Process, backend: Backend
+) -> tuple[RequestPath, Repairer, ClockGuard]:
+    ids = await new_ids(in_service(backend.directories), process.clock)
+    repairer = Repairer(backend.job_catalog, ids, process.clock)
+    guard = await _open_clock_guard(process, backend)
+    path = await open_request_path(
+        process,
+        backend,
+        ids=ids,
+        on_damage=repairer.report_damage,
+        cluster_id=backend.directories.cluster_id,
+        host_id=_host_id(backend),
+        trusted_time=guard.read,
+        propagate=partial(skip_at_startup, process.readiness),
+    )
+    repairer.serve(path.data)
+    return path, repairer, guard
+
+
 def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
     if settings.s3.setup_file is None or mode is not Mode.SERVER:
         return None
@@ -185,12 +195,14 @@ def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
     return load_setup(settings.s3.setup_file)
 
 
-async def _apply_setup(backend: Backend, path: RequestPath, setup: Setup | None) -> list[str]:
+async def _apply_setup(
+    process: Process, backend: Backend, path: RequestPath, setup: Setup | None
+) -> list[str]:
     if setup is None:
         return []
     from objstore.server.setup import apply_at_start
 
-    return [await apply_at_start(backend, path, setup)]
+    return [await apply_at_start(process, backend, path, setup)]
 
 
 def _corrected(clock: Clock) -> Clock:
