@@ -82,6 +82,8 @@ def load_settings(
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     settings = build_settings(values)
+    if "dirs" in only:  # The caller surveys them first, because one may hang.
+        return settings
     return with_volumes(settings, settings.storage.dirs, is_server=is_server)
 
 
@@ -89,7 +91,7 @@ def with_volumes(
     settings: Settings, volumes: Sequence[Path], *, is_server: bool = False
 ) -> Settings:
     """Return the settings with the data directories of these volumes. A starting server first finds those that hang."""
-    if is_server and not settings.dev:
+    if is_server and not (settings.dev or settings.throwaway):
         if settings.storage.drive_sleep:
             timeouts.allow_spin_up()
         is_pair = len(volumes) == 2

@@ -33,6 +33,12 @@ tls:
 settings:
   log_format: json
   drain_delay_s: 5
+# Buckets, users and policies, as in docs/setup-file.md. The storage pods apply them before they become ready.
+setup:
+  # The text of a setup file (--set-file setup.file=setup.toml). A change restarts the storage pods.
+  file: ""
+  # Each field of this Secret becomes a variable, for `secret_key = {env = "NAME"}`.
+  existingSecret: ""
 # More environment variables for all pods, in the form of a container's `env`.
 extraEnv: []
 # More volumes for all pods, for settings that name a file.
@@ -88,6 +94,22 @@ gateways:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+
+# A CronJob that runs `objstore-node backup`.
+backup:
+  enabled: false
+  # The volume claim for the backups. Create it yourself, preferably on other storage than the store's.
+  existingClaim: ""
+  schedule: "0 2 * * *"
+  # The longest time between two runs of the schedule. It sets backup_interval_s, with which a missed backup is reported.
+  interval: 1d
+  keep: 14
+  # A run is stopped after this time, so that one that hangs does not block the next.
+  deadlineSeconds: 72000
+  # More options, such as [--verify-percent, "10"].
+  extraArgs: []
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
 
 # On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
