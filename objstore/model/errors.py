@@ -103,6 +103,10 @@ class KeyTooLong(InvalidRequest):
     """The key exceeds its limit (`size`, `max_size_allowed`)."""
 
 
+class InvalidNamespaceHeader(InvalidRequest):
+    """The name of an account-regional bucket lacks the suffix of its account and region."""
+
+
 class InvalidLocationConstraint(InvalidRequest):
     """The region of a new bucket is not this one (`location_constraint`)."""
 

@@ -129,6 +129,7 @@ _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
         "InvalidLocationConstraint",
         "The specified location-constraint is not valid",
     ),
+    model.InvalidNamespaceHeader: ("InvalidNamespaceHeader", "The bucket name lacks its suffix."),
     model.InvalidPart: (
         "InvalidPart",
         (

@@ -129,6 +129,7 @@ class CreateBucketInput(msgspec.Struct, frozen=True, gc=False):
     """The object ownership setting; empty if the request has none."""
     acl: str = ""
     is_imported: bool = False
+    is_account_regional: bool = False
 
 
 class PutBucketVersioningInput(msgspec.Struct, frozen=True, gc=False):

@@ -1,6 +1,6 @@
 """The operations table: one row for each S3 operation, with lookups and consistency checks over all rows.
 
-The S3 service model has 116 operations. The table adds those outside the model, such as browser form upload and CORS preflight.
+The S3 service model has 119 operations. The table adds those outside the model, such as browser form upload and CORS preflight.
 Routing, permission checks, metrics labels, audit names, body limits and the documentation's compatibility page all derive from
 it.
 """

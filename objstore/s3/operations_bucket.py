@@ -102,6 +102,17 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
     _owner_put(
         "PutBucketCors", "PUT /B?cors", "s3:PutBucketCORS", body_bytes_max=CORS_XML_BYTES_MAX
     ),
+    # AWS gives these two their own actions, but a node of release 0.4.0 cannot load a bucket policy that names them.
+    _owner(
+        "GetBucketDefaultStorageClass",
+        "GET /B?default-storage-class",
+        "s3:GetIntelligentTieringConfiguration",
+    ),
+    _owner_put(
+        "PutBucketDefaultStorageClass",
+        "PUT /B?default-storage-class",
+        "s3:PutIntelligentTieringConfiguration",
+    ),
     row(
         "DeleteObjects",
         "POST /B?delete",

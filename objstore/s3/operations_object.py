@@ -222,6 +222,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         needs_checksum=True,
         handler="put_object_legal_hold",
     ),
+    row("GetPart", "GET /B/K?part&{uploadId}&{partNumber}", "s3:GetObject", READ),
     row(
         "RenameObject",
         "PUT /B/K?renameObject",

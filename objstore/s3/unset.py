@@ -49,6 +49,11 @@ def _list(get: str, root: str) -> UnsetSetting:
 UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
     _by_id("GetBucketAnalyticsConfiguration", "DeleteBucketAnalyticsConfiguration"),
     _list("ListBucketAnalyticsConfigurations", "ListBucketAnalyticsConfigurationResult"),
+    UnsetSetting(
+        "GetBucketDefaultStorageClass",
+        root="DefaultStorageClassConfiguration",
+        inner="<DefaultStorageClass>STANDARD</DefaultStorageClass>",
+    ),
     _by_id(
         "GetBucketIntelligentTieringConfiguration", "DeleteBucketIntelligentTieringConfiguration"
     ),

@@ -15,6 +15,7 @@ from objstore.model.errors import (
     InvalidBucketAclWithObjectOwnership,
     InvalidBucketName,
     InvalidBucketState,
+    InvalidNamespaceHeader,
     NoSuchTagSet,
     OperationAborted,
     TooManyTags,
@@ -52,12 +53,19 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
-__all__ = ["BucketService"]
+__all__ = ["ACCOUNT_REGIONAL_NAME", "BucketService", "aws_region"]
 
 _REGION_WITH_QUIET_REPEATS = "us-east-1"
 _PAGE_GROWTH = 4
 _REGIONS_OF_OLD = {"EU": "eu-west-1"}
 _REGION_OF_AWS = re.compile(r"(?:af|ap|ca|cn|eu|il|me|mx|sa|us)(?:-[a-z]+)+-[1-9]")
+ACCOUNT_REGIONAL_NAME = re.compile(r".+-(?P<account>[0-9]{12})-[a-z][a-z0-9-]*-an")
+
+
+def aws_region(constraint: str) -> str:
+    """Return the AWS region that a location constraint names, or an empty string."""
+    region = _REGIONS_OF_OLD.get(constraint, constraint)
+    return region if _REGION_OF_AWS.fullmatch(region) else ""
 
 
 class BucketService:
@@ -131,9 +139,22 @@ class BucketService:
 
     def _region_of_new(self, constraint: str | None) -> str:
         """Return a new bucket's region: the requested one if clients may sign for it, else the server's (s3 rule 1.3.7)."""
-        wanted = _REGIONS_OF_OLD.get(constraint or "", constraint or "")
-        is_told = not self._is_region_strict and _REGION_OF_AWS.fullmatch(wanted) is not None
-        return wanted if is_told else self._region
+        wanted = "" if self._is_region_strict else aws_region(constraint or "")
+        return wanted or self._region
+
+    def _check_namespace(self, call: Call, request: CreateBucketInput) -> None:
+        """Reserve an account's suffix for it. Root may use any, so that imported buckets keep their names (s3 rule 1.3.11)."""
+        name, account = request.bucket, call.identity.account_id
+        suffix = f"-{account}-{self._region_of_new(request.location_constraint)}-an"
+        if request.is_account_regional and not name.endswith(suffix):
+            raise InvalidNamespaceHeader(
+                f"The name of an account-regional bucket must end with {suffix}.", bucket_name=name
+            )
+        found = ACCOUNT_REGIONAL_NAME.fullmatch(name)
+        if found and found["account"] != account and not call.identity.is_root:
+            raise InvalidBucketName(
+                f"This name belongs to another account. Use the suffix {suffix}.", bucket_name=name
+            )
 
     async def create_bucket(self, call: Call, request: CreateBucketInput) -> CreateBucketOutput:
         """Create a bucket that the caller owns (s3 rule 1.3)."""
@@ -146,6 +167,7 @@ class BucketService:
         spread = 1 if wants_one_partition(request.tags) else self._spread
         existing = await self._registry.find(request.bucket)
         if existing is None:
+            self._check_namespace(call, request)
             is_spread = spread > 1 and await self._registry.may_spread()
             record = BucketRecord(
                 name=request.bucket,

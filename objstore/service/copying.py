@@ -297,7 +297,7 @@ def _judge_source(
         or encrypts
         or source.encryption is not None
         or wanted.has_redirect
-        or wanted.new.storage_class not in ("", source.storage_class)
+        or wanted.new.storage_class
         or (
             wanted.checksum_algorithm is not None
             and source.checksum is not None

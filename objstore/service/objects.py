@@ -28,7 +28,7 @@ from objstore.model.errors import (
     Unavailable,
 )
 from objstore.model.instant import Instant
-from objstore.model.names import ObjectKey, VersionId, is_version_id
+from objstore.model.names import NULL_VERSION, ObjectKey, VersionId, is_version_id
 from objstore.model.objects import (
     BucketRecord,
     Conditions,
@@ -177,7 +177,8 @@ class ObjectService:
                 None,
                 bypasses=bool(request.bypass_governance),
             )
-        return DeleteObjectOutput(deleted.is_delete_marker, deleted.version_id)
+        named = None if request.version_id == NULL_VERSION else request.version_id
+        return DeleteObjectOutput(deleted.is_delete_marker, deleted.version_id or named)
 
     async def delete_objects(self, call: Call, request: DeleteObjectsInput) -> DeleteObjectsOutput:
         """Delete many keys; each has its own outcome, in the order of the request (s3 rule 4.14.4)."""

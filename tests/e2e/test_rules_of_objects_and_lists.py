@@ -409,14 +409,14 @@ def test_rule_22_an_unknown_setting_never_writes_or_deletes(place, name):
 
 
 def test_rule_23_a_copy_onto_itself_must_change_something(place):
-    """Rule 23: a copy onto itself is 400 InvalidRequest unless metadata is replaced, or storage class or redirect differ;
+    """Rule 23: a copy onto itself is 400 InvalidRequest unless metadata is replaced, or a storage class or redirect is set;
     an old version onto its key is a restore and is taken (4.9.5).
     """
     place.ask("PUT k", b"x", ("x-amz-meta-a", "1"))
     source = ("x-amz-copy-source", f"/{place.bucket}/k")
     check_refusal(place.ask("PUT k", b"", source), 400, "InvalidRequest")
     same = ("x-amz-storage-class", "STANDARD")
-    check_refusal(place.ask("PUT k", b"", source, same), 400, "InvalidRequest")
+    assert place.ask("PUT k", b"", source, same).status == 200
     replace = [("x-amz-metadata-directive", "REPLACE"), ("x-amz-meta-b", "2")]
     assert place.ask("PUT k", b"", source, *replace).status == 200
     head = place.ask("HEAD k").headers

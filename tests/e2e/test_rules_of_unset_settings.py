@@ -23,6 +23,7 @@ UNSET = {
     "analytics": "ListBucketAnalyticsConfigurationResult",
     "analytics&id=x": (404, "NoSuchConfiguration"),
     "cors": (404, "NoSuchCORSConfiguration"),
+    "default-storage-class": "DefaultStorageClassConfiguration",
     "encryption": (404, "ServerSideEncryptionConfigurationNotFoundError"),
     "intelligent-tiering": "ListBucketIntelligentTieringConfigurationsOutput",
     "intelligent-tiering&id=x": (404, "NoSuchConfiguration"),
@@ -48,7 +49,7 @@ UNSET = {
 """The root of the document, or the refusal."""
 WITHOUT_DELETE = {
     *("accelerate", "acl", "location", "logging", "notification", "object-lock", "policyStatus"),
-    *("requestPayment", "versioning"),
+    *("default-storage-class", "requestPayment", "versioning"),
 }
 
 

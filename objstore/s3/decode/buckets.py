@@ -83,11 +83,23 @@ def create_bucket(request: S3Request, document: Element | None) -> CreateBucketI
     refusals.refuse(headers, refusals.ACCESS_HEADERS)
     has_lock = _is_lock_enabled(headers)
     ownership = _ownership(headers)
-    if headers.get(_NAMESPACE, "global") != "global":
-        raise refusals.not_implemented(_NAMESPACE)
+    namespace = headers.get(_NAMESPACE, "global")
+    if namespace not in {"global", "account-regional"}:
+        raise invalid_argument(
+            f"Invalid {_NAMESPACE} header: {namespace}", name=_NAMESPACE, value=namespace
+        )
     acl = acl_of(headers)
     location, tags = _configuration(document)
-    return CreateBucketInput(name, location, tags, has_lock, ownership, acl, is_imported)
+    return CreateBucketInput(
+        name,
+        location,
+        tags,
+        has_lock,
+        ownership,
+        acl,
+        is_imported,
+        is_account_regional=namespace != "global",
+    )
 
 
 def _is_lock_enabled(headers: Headers) -> bool:

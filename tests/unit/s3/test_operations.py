@@ -27,6 +27,7 @@ UNSET = [
     "DeleteBucketIntelligentTieringConfiguration",
     "DeleteBucketMetricsConfiguration",
     "GetBucketAnalyticsConfiguration",
+    "GetBucketDefaultStorageClass",
     "GetBucketIntelligentTieringConfiguration",
     "GetBucketMetricsConfiguration",
     *("ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations"),
@@ -111,12 +112,12 @@ def test_the_table_is_sound() -> None:
 
 
 def test_all_operations_of_the_model_and_fifteen_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and other stores' APIs."""
+    """119 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and other stores' APIs."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 131
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 134
     assert scopes.count(Scope.SERVICE) == 3
-    assert scopes.count(Scope.BUCKET) == 83 + 15
-    assert scopes.count(Scope.OBJECT) == 30
+    assert scopes.count(Scope.BUCKET) == 85 + 15
+    assert scopes.count(Scope.OBJECT) == 31
 
 
 def test_nine_rows_catch_everything_without_discriminator() -> None:

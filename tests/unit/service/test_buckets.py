@@ -261,3 +261,21 @@ def test_new_buckets_take_lists_of_access_where_the_server_says_so(run):
         assert (found.acl, found.ownership) == ("public-read", "BucketOwnerPreferred")
 
     run(story)
+
+
+def test_an_account_regional_name_is_reserved_for_its_account_and_root(run, people):
+    """s3 rule 1.3.11."""
+
+    async def story(world):
+        ann, _, root = people
+        foreign = CreateBucketInput("box-111122223333-us-east-1-an")
+        with pytest.raises(InvalidBucketName, match="another account"):
+            await world.buckets.create_bucket(world.call(who=ann), foreign)
+        await world.buckets.create_bucket(world.call(who=root), foreign)
+        own = CreateBucketInput(
+            f"box-{ann.account_id}-eu-west-1-an", "EU", is_account_regional=True
+        )
+        await world.buckets.create_bucket(world.call(who=ann), own)
+        assert _names(await _listed(world, ann)) == [own.bucket]
+
+    run(story)

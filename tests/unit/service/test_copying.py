@@ -218,8 +218,9 @@ def test_conditions_of_source_and_destination_both_count(run):
         changed(has_redirect=True, system=SystemMetadata(website_redirect_location="/x")),
         changed(storage_class="STANDARD_IA"),
         changed(checksum_algorithm=ChecksumAlgorithm.SHA1),
+        changed(storage_class="STANDARD"),
     ],
-    ids=["metadata", "redirect", "class", "checksum"],
+    ids=["metadata", "redirect", "class", "checksum", "same class"],
 )
 def test_copy_to_itself_must_change_something(run, destination):
     """The very same object again is refused, with each of these changes it is allowed (s3 rule 4.9.5)."""
@@ -230,7 +231,6 @@ def test_copy_to_itself_must_change_something(run, destination):
         same = (
             PLAIN,
             changed(replaces_tags=True),
-            changed(storage_class="STANDARD"),
             changed(checksum_algorithm=ChecksumAlgorithm.CRC64NVME),
         )
         for useless in same:

@@ -46,13 +46,8 @@ def test_bad_names_are_refused_on_create(decode, name):
 
 def test_buckets_with_what_this_store_lacks_are_refused(decode):
     """A bucket of another kind must not come about silently (s3 rule 1.3.8)."""
-    refused = [
-        ("x-amz-bucket-namespace", "account-regional"),
-    ]
-    for name, value in refused:
-        with pytest.raises(NotImplementedByStore) as caught:
-            decode("CreateBucket", headers={name: value})
-        assert caught.value.detail == {"header": name}
+    with pytest.raises(InvalidArgument, match="Invalid x-amz-bucket-namespace header"):
+        decode("CreateBucket", headers={"x-amz-bucket-namespace": "regional"})
     accepted = [
         ("x-amz-bucket-object-lock-enabled", "false"),
         ("x-amz-object-ownership", "BucketOwnerEnforced"),

@@ -13,7 +13,10 @@ SEEN = {
 }
 
 
-@pytest.mark.parametrize("operation", EMPTY_DOCUMENTS)
+# The locked botocore does not have this operation yet. `test_rules_of_unset_settings.py` reads its XML.
+@pytest.mark.parametrize(
+    "operation", sorted(EMPTY_DOCUMENTS.keys() - {"GetBucketDefaultStorageClass"})
+)
 def test_nothing_is_set(seen_by_client, operation):
     """A page of a list must say that it is the last (s3 rules 6.1, 6.10.2)."""
     assert seen_by_client(operation, UnsetSettingOutput(operation)) == SEEN.get(operation, {})
