@@ -47,6 +47,7 @@ FEATURES = (
     "unit/cli/swap/",
     "unit/integrity/backup/test_encrypted.py",
     "unit/testing/test_arrangements.py",
+    "unit/testing/test_aws_rules.py",
     "unit/testing/test_pytest_plugin.py",
 )
 CORE_PATHS = tuple(f"tests/{path}" for path in (*PURE, *FEATURES))

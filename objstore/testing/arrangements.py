@@ -57,6 +57,11 @@ class Arrangements(ABC):
         """The last 10,000 S3 requests since the start or since `calm`, in the order of their responses."""
         return [SeenRequest(*seen) for seen in self.ask("requests")]
 
+    @property
+    def unused_faults(self) -> list[tuple[str, str | None, str | None]]:
+        """The operation, bucket and key of each injected fault that no request has met."""
+        return [tuple(target) for target in self.ask("unused_faults")]
+
     def fail(
         self,
         operation: str,
@@ -69,7 +74,7 @@ class Arrangements(ABC):
         """Make an operation fail `times` times, or until `calm`. Note that SDKs retry 5xx errors automatically.
 
         `operation` is a name such as `PutObject`, or `*` for all. `error` is an S3 error code such as `SlowDown`, or a class
-        from `objstore.model.errors`.
+        from `objstore.model.errors`. With `key`, DeleteObjects reports the error for that key and deletes the others.
         """
         code = error if isinstance(error, str) else error.__name__
         self._arrange(operation, times, bucket, key, error=code)
@@ -95,8 +100,22 @@ class Arrangements(ABC):
         bucket: str | None = None,
         key: str | None = None,
     ) -> None:
-        """Drop the connection after `after_bytes` of the response body. With 0, the request is not processed at all."""
+        """Drop the connection after `after_bytes` of the response body. With 0, the request is not processed at all.
+
+        A shorter body loses its last byte, and a response without a body is lost entirely.
+        """
         self._arrange(operation, times, bucket, key, cut_after_bytes=after_bytes)
+
+    def lose_response(
+        self,
+        operation: str,
+        *,
+        times: int | None = None,
+        bucket: str | None = None,
+        key: str | None = None,
+    ) -> None:
+        """Process the request, then drop the connection without a response."""
+        self._arrange(operation, times, bucket, key, loses_response=True)
 
     def calm(self) -> None:
         """Remove all injected faults, clear the request list, and return to real time."""

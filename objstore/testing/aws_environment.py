@@ -1,8 +1,9 @@
-"""AWS environment variables that point unmodified S3 code at a test server and hide all other AWS configuration."""
+"""AWS environment variables that point unmodified S3 code at a test server and hide the local configuration of the SDKs."""
 
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,12 +15,21 @@ from objstore.testing.endpoint import Endpoint
 __all__ = ["aws_environment", "aws_variables", "only_variables"]
 
 _PROXIES: Final = ("no_proxy", "NO_PROXY")
+_ENDPOINT: Final = "AWS_ENDPOINT_URL"
+_OTHER_ENDPOINT: Final = re.compile(rf"{_ENDPOINT}_(?!(S3|S3_CONTROL|STS|IAM)$)")
+_CLIENT_SETTING: Final = re.compile(
+    r"AWS_.*(ENDPOINT|ACCESS_KEY|SECRET_KEY|TOKEN|CREDENTIAL|PROFILE|PROXY|CHECKSUM|METADATA|HOST|EXPRESS)"
+    r"|AWS_(S3_)?(USE_|DISABLE_|ALLOW_|FORCE_|ADDRESSING_|LOCKING_|SIG|SSE_|SERVER_SIDE_|URL$)"
+    r"|AWS_(ROLE_|CONTAINER_|CA_BUNDLE|DATA_PATH|DEFAULTS_|DEFAULT_OUTPUT|MAX_ATTEMPTS|RETRY_|NEW_RETRIES|REQUEST_|AUTH_SCHEME"
+    r"|IMDS_|SDK_|CSM_|CLI_|PAGER|HTTPS|NO_SIGN_|SKIP_SIGNATURE|UNSIGNED_|CONDITIONAL_PUT|COPY_IF_)"
+)
+"""Variables that can change where an S3 client connects, who it is or what it sends. The others belong to the application."""
 
 
-def aws_variables(server: Endpoint) -> dict[str, str]:
+def aws_variables(server: Endpoint, *, is_s3_only: bool = False) -> dict[str, str]:
     """Return the variables that point AWS SDKs and tools at a server and disable the local AWS configuration files."""
     variables = {
-        "AWS_ENDPOINT_URL": server.endpoint_url,
+        f"{_ENDPOINT}_S3" if is_s3_only else _ENDPOINT: server.endpoint_url,
         "AWS_ACCESS_KEY_ID": server.access_key,
         "AWS_SECRET_ACCESS_KEY": server.secret_key,
         "AWS_REGION": server.region,
@@ -39,13 +49,13 @@ def aws_variables(server: Endpoint) -> dict[str, str]:
 
 
 @contextmanager
-def aws_environment(server: Endpoint) -> Iterator[dict[str, str]]:
+def aws_environment(server: Endpoint, *, is_s3_only: bool = False) -> Iterator[dict[str, str]]:
     """Point this process and its children at the server during the block, and yield the variables.
 
     boto3 gets a new default session, because a session caches its credentials. The cached filesystems of s3fs, which pandas
     and dask use, are cleared.
     """
-    with only_variables(server) as variables, _new_file_systems():
+    with only_variables(server, is_s3_only=is_s3_only) as variables, _new_file_systems():
         boto3: Any = sys.modules.get("boto3")
         before = getattr(boto3, "DEFAULT_SESSION", None)
         if boto3 is not None:
@@ -73,10 +83,14 @@ def _forget_file_systems() -> None:
 
 
 @contextmanager
-def only_variables(server: Endpoint) -> Iterator[dict[str, str]]:
-    """Replace all `AWS_*` variables with those of the server during the block."""
-    variables = aws_variables(server)
-    foreign = [name for name in os.environ if name.startswith("AWS_")]
+def only_variables(server: Endpoint, *, is_s3_only: bool = False) -> Iterator[dict[str, str]]:
+    """Replace the settings of AWS clients with those of the server during the block. Other services keep their endpoints."""
+    variables = aws_variables(server, is_s3_only=is_s3_only)
+    foreign = [
+        name
+        for name in filter(_CLIENT_SETTING.match, os.environ)
+        if not (name.startswith(_ENDPOINT) if is_s3_only else _OTHER_ENDPOINT.match(name))
+    ]
     before = {name: os.environ.get(name) for name in (*foreign, *variables)}
     for name in foreign:
         del os.environ[name]

@@ -40,7 +40,12 @@ __all__ = [
 _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
 """Frees the space of deleted objects immediately."""
 _FROM_THE_BEGINNING = "objstore_environment"
-_LENIENT = "objstore_lenient"
+_MODES = {
+    "lenient": "accept canned ACLs and lax bucket names, as moto does",
+    "aws_rules": "enforce AWS's rules for bucket regions and archived objects",
+    "beside_moto": "serve only S3, and leave the other AWS services to moto's mock_aws",
+}
+"""Arguments of `S3Server`. Each is an ini option with the prefix `objstore_`."""
 _TWO_SERVERS = (
     f"{_FROM_THE_BEGINNING} points at the built-in server, but this suite overrides s3_server. "
     "To reach your server, create clients in a test that uses s3_environment."
@@ -56,8 +61,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "that clients created at import time use the server"
     )
     parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
-    what = "accept canned ACLs and lax bucket names, as moto does"
-    parser.addini(_LENIENT, what, type="bool", default=False)
+    for name, what in _MODES.items():
+        parser.addini(f"objstore_{name}", what, type="bool", default=False)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -103,7 +108,8 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
 def _new_server(config: pytest.Config) -> S3Server:
     from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
 
-    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, lenient=config.getini(_LENIENT))
+    modes = {name: config.getini(f"objstore_{name}") for name in _MODES}
+    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, **modes)
 
 
 @pytest.fixture(scope="session")

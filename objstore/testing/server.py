@@ -46,6 +46,9 @@ from objstore.testing.server_link import ServerLink, ServerSilent
 
 __all__ = ["S3Server", "ServerFailed", "TlsFiles"]
 
+_KEYS = ("test-access-key", "test-secret-key-0123456789")
+_MOTO_KEYS = ("FOOBARKEY", "FOOBARSECRET")
+"""`mock_aws` puts these into the environment."""
 _START_DEADLINE_S = 300.0
 _STOP_DEADLINE_S = 300.0
 _END_S = 10.0
@@ -68,8 +71,8 @@ class S3Server(Arrangements):
         self,
         directories: Sequence[Path | str] | Path | str = (),
         *,
-        access_key: str = "test-access-key",
-        secret_key: str = "test-secret-key-0123456789",  # noqa: S107 - a key for tests
+        access_key: str = _KEYS[0],
+        secret_key: str = _KEYS[1],
         tls: TlsFiles | None = None,
         buckets: Sequence[str] | str = (),
         config: str = "",
@@ -79,7 +82,12 @@ class S3Server(Arrangements):
         seed: Path | str | None = None,
         syncs: bool = True,
         lenient: bool = False,
+        aws_rules: bool = False,
+        beside_moto: bool = False,
     ) -> None:
+        if beside_moto and (access_key, secret_key) == _KEYS:
+            access_key, secret_key = _MOTO_KEYS
+        self._is_s3_only = beside_moto
         self.access_key = access_key
         self.secret_key = secret_key
         self.region = "us-east-1"
@@ -101,6 +109,7 @@ class S3Server(Arrangements):
         self._is_seeded = False
         self._beginning: int | None = None
         self._modes = ("synced" if syncs else "unsynced") + (",lenient" if lenient else "")
+        self._modes += ",aws_rules" if aws_rules else ""
         self._process: ServerProcess | None = None
         self._link: ServerLink | None = None
         self._owner_pid = os.getpid()
@@ -148,7 +157,7 @@ class S3Server(Arrangements):
 
     def environment(self) -> AbstractContextManager[dict[str, str]]:
         """Return a context manager that points the `AWS_*` environment variables at this server, and yields them."""
-        return aws_environment(self)
+        return aws_environment(self, is_s3_only=self._is_s3_only)
 
     def bucket(self, name: str = "") -> AbstractContextManager[str]:
         """Return a context manager that creates a bucket, by default with a unique name, and deletes it and its contents."""

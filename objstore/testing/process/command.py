@@ -22,18 +22,19 @@ from objstore.replication import isal
 from objstore.server.serve import run as run_node
 from objstore.testing.process.control import ControlHandler
 from objstore.testing.process.controlled_clock import ControlledClock
-from objstore.testing.process.controlled_node import ControlledNode, open_controlled_node
+from objstore.testing.process.controlled_node import RESTORES, ControlledNode, open_controlled_node
 from objstore.testing.process.lenient import lenient_settings, relax_limits
 from objstore.testing.process.owner_link import OwnerLink
 
 __all__ = ["import_rest", "run", "with_connection_limit"]
 
 
-def run(owner: OwnerLink, *, is_lenient: bool = False) -> None:
+def run(owner: OwnerLink, *, is_lenient: bool = False, has_aws_rules: bool = False) -> None:
     """Run the command line and end the process."""
     if is_lenient:
         relax_limits()
-    product.run_command(product.serve_command(partial(_serve, owner, is_lenient=is_lenient)))
+    serve = partial(_serve, owner, is_lenient=is_lenient, has_aws_rules=has_aws_rules)
+    product.run_command(product.serve_command(serve))
 
 
 def import_rest() -> None:
@@ -53,12 +54,17 @@ def _serve(
     config: Path | None,
     *,
     is_lenient: bool,
+    has_aws_rules: bool,
     **options: Any,
 ) -> int:
     settings = with_connection_limit(product.read_settings(dirs, config, options))
     settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
     if is_lenient:
         settings = lenient_settings(settings, owner.scratch)
+    if has_aws_rules:
+        from objstore.testing.process.aws_rules import enforce_aws_rules  # noqa: PLC0415 - only this mode needs it
+
+        enforce_aws_rules(settings, owner.scratch / RESTORES)
 
     def announce(text: str) -> None:
         gc.enable()  # see `launch`

@@ -7,9 +7,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from objstore.model.instant import Instant
+from objstore.testing.process.controlled_app import fail_batch_entries
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.controlled_node import ControlledNode
-from objstore.testing.process.faults import FaultRule
+from objstore.testing.process.faults import FaultRule, RequestInfo
 from objstore.testing.process.owner_link import OwnerLink
 from objstore.testing.process.signature_time import ignore_advances_in_signatures
 
@@ -31,6 +32,7 @@ class ControlHandler:
             "arrange": self._add_fault,
             "calm": self._clear,
             "requests": self._requests,
+            "unused_faults": self._unused_faults,
             "time": self._time,
             "prepare_advance": self._prepare_advance,
             "advance": node.advance,
@@ -61,6 +63,10 @@ class ControlHandler:
                 "fault injection and request recording are not available with --workers"
             )
         self._node.app.faults.add(FaultRule(**what))
+        fail_batch_entries(self._node.app.faults)
+
+    async def _unused_faults(self) -> list[RequestInfo]:
+        return self._node.app.faults.unused()
 
     async def _clear(self) -> None:
         self._node.app.faults.clear()

@@ -9,33 +9,41 @@ from collections import deque
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from objstore.api.body import Receive
 from objstore.api.respond import Send, send_reply
 from objstore.config.addresses import host_names
 from objstore.config.settings import ListenSettings
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import MethodNotAllowed, ObjstoreError
+from objstore.model.names import ObjectKey
 from objstore.s3.errors import error_reply
 from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
+from objstore.s3.signature import is_presigned, with_signed_headers
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.target import parse_target
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
+from objstore.service.permits import Permits
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.faults import FaultRules, RequestInfo, error_named
 from objstore.testing.process.rollback import FastRollback
 
-__all__ = ["ControlledApp", "ControlledConsole", "RecordedRequest"]
+__all__ = ["ControlledApp", "ControlledConsole", "RecordedRequest", "fail_batch_entries"]
 
 _OWN: Final = OWN_HEADER.encode()
 _GENERATED_TOKEN: Final = re.compile(
     rb"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f-]{17}", re.IGNORECASE
 )
 """A random UUID, which SDKs send as the client token of RenameObject and never use again."""
+_OTHER_SERVICE: Final = re.compile(rb"/(?!s3|sts/|iam/)([\w-]+)/aws4_request")
 _RECORDED_MAX: Final = 10_000
 _FLUSH_S: Final = 0.05
 """The time for sent bytes to leave before the connection is dropped."""
+
+_to_touch = Permits.to_touch
 
 
 class RecordedRequest(NamedTuple):
@@ -124,21 +132,46 @@ class ControlledApp:
                 await asyncio.sleep(rule.delay_s)
             if rule.cut_after_bytes == 0:
                 raise asyncio.CancelledError  # makes the HTTP server drop the connection
-            if rule.cut_after_bytes:
-                exchange.left_bytes = rule.cut_after_bytes
+            exchange.left_bytes = 0 if rule.loses_response else rule.cut_after_bytes
             if rule.error:
                 await _send_error(error_named(rule.error), scope, receive, exchange.send)
                 return
-        await node.app(scope, receive, exchange.send)
+        other = _OTHER_SERVICE.search(dict(scope["headers"]).get(b"authorization", b""))
+        if other and (scope["method"], scope["raw_path"]) == ("POST", b"/"):
+            text = (
+                f"This is objstore's S3 test server, which does not serve {other[1].decode()}. "
+                "Set AWS_ENDPOINT_URL_SERVICE for that service, or use the option beside_moto."
+            )
+            await _send_error(MethodNotAllowed(text), scope, receive, exchange.send)
+        else:
+            await node.app(scope, receive, exchange.send)
 
     def describe(self, raw: RawRequest) -> RequestInfo:
         """Return a request's operation, bucket and key. A malformed request gets only its path, as the key."""
         try:
             request = parse_target(raw, self._names)
+            if is_presigned(query := request.query.first):
+                headers = with_signed_headers(request.headers, query, raw.raw_query)
+                request = replace(request, headers=headers)
             key = None if request.key is None else request.key.decode("utf-8", "surrogateescape")
             return RequestInfo(resolve(request).name, request.bucket, key)
         except ObjstoreError:
             return RequestInfo("Unknown", None, raw.raw_path.decode("latin-1"))
+
+
+def fail_batch_entries(faults: FaultRules) -> None:
+    """Inject faults where this process authorizes each key of DeleteObjects, so that the other keys are deleted."""
+
+    async def to_touch(
+        self: Permits, key: ObjectKey, version_id: str | None, etag: str | None
+    ) -> Permits:
+        request = self.context.request
+        entry = RequestInfo("DeleteObjects", request.bucket, key.decode(errors="surrogateescape"))
+        if OWN_HEADER not in request.headers and (rules := faults.take(entry, is_entry=True)):
+            raise error_named(rules[0].error or "")
+        return await _to_touch(self, key, version_id, etag)
+
+    Permits.to_touch = to_touch  # type: ignore[method-assign]  # the product has no fault injection
 
 
 class ControlledConsole(LazyConsole):
@@ -163,19 +196,32 @@ class _Exchange:
         self.request = request
         self.status = 0
         self.left_bytes: int | None = None
-        """The number of body bytes until the connection is dropped."""
+        """The number of body bytes until the connection is dropped. A shorter body loses its last byte."""
         self._send = send
+        self._head: MutableMapping[str, Any] | None = None
 
     async def send(self, message: MutableMapping[str, Any]) -> None:
-        if message["type"] == "http.response.start":
-            self.status = message["status"]
-        body = message.get("body", b"")
-        if self.left_bytes is None or len(body) < self.left_bytes:
-            self.left_bytes = None if self.left_bytes is None else self.left_bytes - len(body)
+        if self.left_bytes is None:
+            self.status = message.get("status", self.status)
             await self._send(message)
+        elif message["type"] == "http.response.start":
+            self._head = message  # Without a body, the head would be a complete response.
+        else:
+            await self._truncate(message, self.left_bytes)
+
+    async def _truncate(self, message: MutableMapping[str, Any], left_bytes: int) -> None:
+        body, head, self._head = message.get("body", b""), self._head, None
+        if head is not None:
+            if not (body and left_bytes):
+                raise asyncio.CancelledError
+            if length := dict(head["headers"]).get(b"Content-Length"):
+                left_bytes = min(left_bytes, int(length) - 1)
+            self.status = head["status"]
+            await self._send(head)
+        self.left_bytes = left_bytes - len(body)
+        await self._send({**message, "body": bytes(body[:left_bytes]), "more_body": True})
+        if self.left_bytes > 0 and message.get("more_body"):
             return
-        part = bytes(body[: self.left_bytes])
-        await self._send({"type": "http.response.body", "body": part, "more_body": True})
         await asyncio.sleep(_FLUSH_S)
         raise asyncio.CancelledError
 

@@ -30,11 +30,13 @@ from objstore.testing.process.unsynced import is_unsynced
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
 
-__all__ = ["ControlledNode", "open_controlled_node"]
+__all__ = ["RESTORES", "ControlledNode", "open_controlled_node"]
 
 T = TypeVar("T")
 Change = Callable[[], None]
 """A change to the data directories, made while the node is closed."""
+RESTORES = "restores"
+"""The directory of `archives.Restores`, in the scratch directory and in each saved state."""
 _IDLE_S = 10.0
 """How long requests in flight may delay the closing of the node."""
 
@@ -46,6 +48,7 @@ class ControlledNode:
         self._settings = settings
         self.clock = clock
         self._saved = scratch / "snapshots"
+        self._restores = scratch / RESTORES
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
@@ -156,8 +159,7 @@ class ControlledNode:
         number = 1 + len(list(self._saved.glob("*")))  # some may be from before a restart
         await self._without_rollback()
         await self._reopen(lambda: self._copy_out(self._saved / str(number)))
-        if self._is_temporary:
-            await self._while_idle(self._rollback.prepare, number)
+        await self._prepare_rollback(number)
         return number
 
     async def restore(self, number: object) -> None:
@@ -169,7 +171,11 @@ class ControlledNode:
             return
         await self._reopen(lambda: self._copy_in(saved))
         self.app.has_identities = True  # the saved state may have some
-        if self._is_temporary:
+        await self._prepare_rollback(number)
+
+    async def _prepare_rollback(self, number: int) -> None:
+        # The fast path writes objects again, and a new write has no restore.
+        if self._is_temporary and not self._restores.exists():
             await self._while_idle(self._rollback.prepare, number)
 
     async def advance(self, *, total_ms: int) -> None:
@@ -181,17 +187,22 @@ class ControlledNode:
             )
 
     def _empty(self) -> None:
+        shutil.rmtree(self._restores, ignore_errors=True)
         for directory in self._settings.storage.dirs:
             _remove_files(directory, is_shared=self._settings.storage.bucket_directories)
 
     def _copy_out(self, saved: Path) -> None:
         for number, directory in enumerate(self._settings.storage.dirs):
             _copy_files(directory, saved / str(number))
+        if self._restores.exists():
+            shutil.copytree(self._restores, saved / RESTORES)
 
     def _copy_in(self, saved: Path) -> None:
         self._empty()
         for number, directory in enumerate(self._settings.storage.dirs):
             _copy_files(saved / str(number), directory)
+        if (saved / RESTORES).exists():
+            shutil.copytree(saved / RESTORES, self._restores)
 
 
 def _own_files(folder: Path, *, is_shared: bool = True) -> Iterator[tuple[str, list[str]]]:

@@ -48,7 +48,11 @@ def main() -> None:
 
         stop_syncing()
     sys.argv = ["objstore-node", *words]
-    run(owner, is_lenient="lenient" in modes.split(","))
+    run(
+        owner,
+        is_lenient="lenient" in modes.split(","),
+        has_aws_rules="aws_rules" in modes.split(","),
+    )
 
 
 def _speed_up_imports() -> None:

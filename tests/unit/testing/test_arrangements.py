@@ -121,3 +121,42 @@ def test_time_is_that_of_the_test(s3_server, s3_bucket, s3_client):
         s3_server.set_time(None)
         assert client.send(frozen).code == "RequestTimeTooSkewed"
     assert s3_client.head_object(Bucket=s3_bucket, Key="frozen")["LastModified"] == then
+
+
+def test_a_write_is_stored_and_its_response_is_lost(s3_server, s3_bucket, impatient):
+    s3_server.lose_response("PutObject", key="a")
+    s3_server.cut("PutObject", after_bytes=1, key="b")
+    s3_server.lose_response("CopyObject")
+    for key in "ab":
+        with pytest.raises(ConnectionClosedError):
+            impatient.put_object(Bucket=s3_bucket, Key=key, Body=b"v")
+    assert s3_server.unused_faults == [("CopyObject", None, None)]
+    with pytest.raises(ConnectionClosedError):
+        impatient.copy_object(Bucket=s3_bucket, Key="c", CopySource=f"{s3_bucket}/a")
+    assert [seen.status for seen in s3_server.requests] == [0, 0, 0]
+    assert impatient.list_objects_v2(Bucket=s3_bucket)["KeyCount"] == 3
+
+
+@pytest.mark.parametrize("size", [1, 100, 3_000_000])
+def test_a_cut_at_or_beyond_the_end_still_truncates(s3_server, s3_bucket, impatient, size):
+    s3_server.put_object(s3_bucket, "k", b"x" * size)
+    for after_bytes in (size, size + 1):
+        s3_server.cut("GetObject", after_bytes=after_bytes, times=1)
+    for _ in range(2):
+        with pytest.raises(ResponseStreamingError):
+            impatient.get_object(Bucket=s3_bucket, Key="k")["Body"].read()
+
+
+def test_one_key_of_a_batch_deletion_fails(s3_server, s3_bucket, impatient):
+    for key in "ab":
+        s3_server.put_object(s3_bucket, key)
+    s3_server.fail("DeleteObjects", "AccessDenied", key="a")
+    keys = {"Objects": [{"Key": "a"}, {"Key": "b"}]}
+    (error,) = impatient.delete_objects(Bucket=s3_bucket, Delete=keys)["Errors"]
+    assert (error["Key"], error["Code"]) == ("a", "AccessDenied")
+    assert [one["Key"] for one in impatient.list_objects_v2(Bucket=s3_bucket)["Contents"]] == ["a"]
+
+
+def test_a_request_for_another_service_gets_advice(s3_server):
+    with pytest.raises(ClientError, match="does not serve sqs"):
+        s3_server.client("sqs").list_queues()

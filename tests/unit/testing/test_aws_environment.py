@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
+from contextlib import closing
 from types import SimpleNamespace
 
 import boto3
+from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES, DEFAULT_S3_CONFIG_VARS
 
-from objstore.testing.aws_environment import aws_environment
+from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.server import S3Server
 
 
@@ -51,3 +54,23 @@ def test_file_systems_do_not_remember_another_test(monkeypatch):
         assert forgotten == [server.endpoint_url] * 2
     finally:
         server.close()
+
+
+def test_only_the_settings_of_s3_clients_are_hidden(monkeypatch):
+    kept = {"AWS_ENDPOINT_URL_SQS", "AWS_STORAGE_BUCKET_NAME", "AWS_S3_BUCKET"}
+    hidden = {"AWS_ENDPOINT_URL_S3", "AWS_S3_ENDPOINT_URL", "AWS_S3_SECRET_ACCESS_KEY"}
+    for _, names, *_ in (BOTOCORE_DEFAUT_SESSION_VARIABLES | DEFAULT_S3_CONFIG_VARS).values():
+        hidden |= set(re.findall(r"AWS_\w+", str(names)))
+    for name in kept | hidden:
+        monkeypatch.setenv(name, "local")
+    with closing(S3Server()) as server, only_variables(server):
+        assert {name for name in kept | hidden if os.environ.get(name) == "local"} == kept
+
+
+def test_beside_moto_other_services_keep_the_hosts_that_it_intercepts(monkeypatch):
+    """No request is sent."""
+    monkeypatch.delenv("AWS_ENDPOINT_URL", raising=False)
+    with closing(S3Server(beside_moto=True)) as server, server.environment() as variables:
+        assert variables["AWS_ACCESS_KEY_ID"] == "FOOBARKEY"
+        assert boto3.client("s3").meta.endpoint_url == server.endpoint_url
+        assert boto3.client("sqs").meta.endpoint_url.endswith(".amazonaws.com")

@@ -56,3 +56,39 @@ def test_less_than_nothing_is_told(wrong):
     """It would do something, and hardly what was meant."""
     with pytest.raises(ValueError, match="must not be negative"):
         FaultRules().add(FaultRule(operation="*", **wrong))
+
+
+@pytest.mark.parametrize(
+    ("operation", "rule", "message"),
+    [
+        ("ListObjectsV2", {"key": "a"}, "has no key"),
+        ("PostObject", {"key": "a"}, "has no key"),
+        ("DeleteObjects", {"key": "a", "loses_response": True}, "has no key"),
+        ("ListBuckets", {"bucket": "box"}, "has no bucket"),
+        ("*", {"bucket": "s3://box"}, "not a bucket name"),
+        ("*", {"key": ["a"]}, "not the name"),
+        ("*", {"error": ""}, "not an S3 error"),
+        ("*", {"cut_after_bytes": 1.5}, "integers"),
+        ("PutObject", {"key": "a", "error": "AccessDenied"}, "an earlier fault"),
+    ],
+)
+def test_a_rule_without_effect_is_rejected(operation, rule, message):
+    rules = FaultRules()
+    rules.add(FaultRule(operation="PutObject", error="SlowDown"))
+    with pytest.raises(ValueError, match=message):
+        rules.add(FaultRule(operation=operation, **rule))
+
+
+def test_errors_take_turns_and_delays_always_apply():
+    rules = FaultRules()
+    for error in ("SlowDown", "AccessDenied"):
+        rules.add(FaultRule(operation="PutObject", error=error, times=1))
+    rules.add(FaultRule(operation="*", delay_s=1))
+    taken = [[rule.error for rule in rules.take(PUT)] for _ in range(3)]
+    assert taken == [[None, "SlowDown"], [None, "AccessDenied"], [None]]
+
+
+def test_a_deprecated_operation_matches_its_successor():
+    rules = FaultRules()
+    rules.add(FaultRule(operation="GetBucketLifecycle", error="SlowDown"))
+    assert rules.take(RequestInfo("GetBucketLifecycleConfiguration", "box", None))

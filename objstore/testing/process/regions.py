@@ -1,0 +1,68 @@
+"""AWS's rules for the regions of buckets (`aws_rules`). The region of a signature stands for the regional endpoint."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.model import errors
+from objstore.model.objects import BucketRecord, Identity
+from objstore.s3.errors import S3ErrorCode
+from objstore.s3.inputs import CreateBucketInput
+from objstore.s3.request import S3Request
+from objstore.s3.signature import Anonymous, Authenticated
+from objstore.s3.signature.scope import QUERY_BLAME
+from objstore.service.buckets import ACCOUNT_REGIONAL_NAME, aws_region
+
+__all__ = ["ERRORS", "IN_ANY_REGION", "check_new_bucket", "signed_region", "wrong_region"]
+
+IN_ANY_REGION: Final = ("CreateBucket", "GetBucketLocation")
+_GLOBAL: Final = "us-east-1"
+
+
+class IllegalLocationConstraint(errors.InvalidRequest):
+    """A regional endpoint creates buckets only in its own region."""
+
+
+class MissingNamespaceHeader(errors.InvalidRequest):
+    """An account-regional name was requested in the global namespace."""
+
+
+class PermanentRedirect(errors.InvalidRequest):
+    """The bucket is in another region."""
+
+
+ERRORS: Final[dict[type[errors.ObjstoreError], S3ErrorCode]] = {
+    IllegalLocationConstraint: S3ErrorCode("IllegalLocationConstraintException", 400, ""),
+    MissingNamespaceHeader: S3ErrorCode("MissingNamespaceHeader", 400, ""),
+    PermanentRedirect: S3ErrorCode("PermanentRedirect", 301, ""),
+}
+
+
+def signed_region(proof: Authenticated | Anonymous) -> str:
+    """Return an empty string for an anonymous request or Signature Version 2."""
+    scope = isinstance(proof, Authenticated) and proof.scope
+    return scope.decode().split("/")[1] if scope else ""
+
+
+def wrong_region(request: S3Request, region: str, bucket: BucketRecord) -> errors.ObjstoreError:
+    text = f"the region '{region}' is wrong; expecting '{bucket.region}'"
+    if "authorization" not in request.headers:
+        return QUERY_BLAME.error(text, region=bucket.region)
+    return PermanentRedirect(f"Use the bucket's region: {text}", bucket=bucket.name)
+
+
+def check_new_bucket(
+    request: CreateBucketInput, region: str, caller: Identity, existing: BucketRecord | None
+) -> None:
+    constraint = request.location_constraint or ""
+    if region not in {_GLOBAL, aws_region(constraint)}:
+        raise IllegalLocationConstraint(
+            f"The {constraint or 'unspecified'} location constraint is incompatible for the region "
+            "specific endpoint this request was sent to."
+        )
+    if constraint and aws_region(constraint) in {"", _GLOBAL}:
+        raise errors.InvalidLocationConstraint(location_constraint=constraint)
+    if ACCOUNT_REGIONAL_NAME.fullmatch(request.bucket) and not request.is_account_regional:
+        raise MissingNamespaceHeader("This name needs x-amz-bucket-namespace: account-regional.")
+    if existing and existing.owner == caller.canonical_id and existing.region != _GLOBAL:
+        raise errors.BucketAlreadyOwnedByYou(bucket_name=request.bucket)
