@@ -50,5 +50,6 @@ FEATURES = (
     "unit/testing/test_arrangements.py",
     "unit/testing/test_aws_rules.py",
     "unit/testing/test_pytest_plugin.py",
+    "unit/testing/test_setup_file.py",
 )
 CORE_PATHS = tuple(f"tests/{path}" for path in (*PURE, *FEATURES))

@@ -33,7 +33,7 @@ class Arrangements(ABC):
         """Send a control command to the server process. Raises `ServerFailed`."""
 
     def reset(self) -> None:
-        """Restore the initial content: the buckets in `buckets` and the objects in `seed`."""
+        """Restore the initial content: the buckets in `buckets`, what `setup_file` declares, and the objects in `seed`."""
         self.ask("reset")
 
     def snapshot(self) -> int:

@@ -6,10 +6,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
-__all__ = ["OWN_HEADER", "Endpoint", "TlsFiles"]
+__all__ = ["OWN_HEADER", "SETUP_NAME", "Endpoint", "TlsFiles"]
 
 OWN_HEADER: Final = "x-objstore-kit"
 """Marks the requests of the kit itself."""
+SETUP_NAME: Final = "setup"
+"""The file in the scratch directory through which the server gets its encoded setup."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ The plugin is installed with objstore. As soon as such a test is collected, a se
     s3_bucket, objstore_bucket     a new bucket per test; also s3_module_bucket and s3_session_bucket
     s3_make_bucket                 a factory for any number of buckets
     s3_client                      a boto3 client for the server
+    s3_client_for                  a factory for the clients of the setup file's users
     iceberg_catalog                a PyIceberg catalog with a new, empty warehouse per test
     s3_environment                 environment variables through which code finds the server as it would find AWS
 
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -30,6 +31,7 @@ __all__ = [
     "objstore_server",
     "s3_bucket",
     "s3_client",
+    "s3_client_for",
     "s3_environment",
     "s3_make_bucket",
     "s3_module_bucket",
@@ -40,6 +42,8 @@ __all__ = [
 _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
 """Frees the space of deleted objects immediately."""
 _FROM_THE_BEGINNING = "objstore_environment"
+_SETUP_FILE = "objstore_setup_file"
+_USER = "objstore_user"
 _MODES = {
     "lenient": "accept canned ACLs and lax bucket names, as moto does",
     "aws_rules": "enforce AWS's rules for bucket regions and archived objects",
@@ -61,6 +65,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "that clients created at import time use the server"
     )
     parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
+    parser.addini(_SETUP_FILE, "a setup file for the server, relative to this configuration file")
+    parser.addini(_USER, "the declared user whose keys are in the AWS_* variables; root by default")
     for name, what in _MODES.items():
         parser.addini(f"objstore_{name}", what, type="bool", default=False)
 
@@ -73,7 +79,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         early_config.add_cleanup(plan.close)
         early_config.stash[_planned] = server = _new_server(early_config)
         plan.callback(server.close)
-        plan.enter_context(server.environment())
+        plan.enter_context(server.environment(user=early_config.getini(_USER) or None))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -109,7 +115,9 @@ def _new_server(config: pytest.Config) -> S3Server:
     from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
 
     modes = {name: config.getini(f"objstore_{name}") for name in _MODES}
-    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, **modes)
+    folder = config.inipath.parent if config.inipath else config.rootpath
+    file = folder / path if (path := config.getini(_SETUP_FILE)) else None
+    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, setup_file=file, **modes)
 
 
 @pytest.fixture(scope="session")
@@ -174,6 +182,13 @@ def s3_client(s3_server: S3Server) -> Iterator[Any]:
 
 
 @pytest.fixture
+def s3_client_for(s3_server: S3Server) -> Iterator[Callable[..., Any]]:
+    """Provide a function that returns a boto3 client for a user or service account of the setup file."""
+    with ExitStack() as stack:
+        yield lambda user, **more: stack.enter_context(closing(s3_server.client(user=user, **more)))
+
+
+@pytest.fixture
 def iceberg_catalog(s3_server: S3Server) -> Iterator[Any]:
     """Provide a PyIceberg catalog for a new, empty warehouse that is deleted after the test. Requires the extra `iceberg`."""
     from objstore.testing.warehouses import open_catalog  # noqa: PLC0415 - see above
@@ -183,7 +198,7 @@ def iceberg_catalog(s3_server: S3Server) -> Iterator[Any]:
 
 
 @pytest.fixture
-def s3_environment(s3_server: S3Server) -> Iterator[dict[str, str]]:
+def s3_environment(s3_server: S3Server, pytestconfig: pytest.Config) -> Iterator[dict[str, str]]:
     """Point the `AWS_*` environment variables at the server, so that a plain `boto3.client("s3")` uses it. Provides them."""
-    with s3_server.environment() as variables:
+    with s3_server.environment(user=pytestconfig.getini(_USER) or None) as variables:
         yield variables

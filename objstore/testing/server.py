@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from datetime import datetime
 from functools import cached_property
@@ -34,7 +34,7 @@ from objstore.testing.arrangements import Arrangements
 from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.aws_sessions import new_session, read_ahead
 from objstore.testing.buckets import lasting_bucket, remove_all_buckets
-from objstore.testing.endpoint import TlsFiles
+from objstore.testing.endpoint import SETUP_NAME, TlsFiles
 from objstore.testing.events import DEFAULT_EVENTS, EventReceiver, receiving_events
 from objstore.testing.forks import ServerProcess, forked
 from objstore.testing.own_client import OwnClient
@@ -84,8 +84,15 @@ class S3Server(Arrangements):
         lenient: bool = False,
         aws_rules: bool = False,
         beside_moto: bool = False,
+        setup_file: Path | str | None = None,
     ) -> None:
-        if beside_moto and (access_key, secret_key) == _KEYS:
+        self._setup = None
+        if setup_file is not None:
+            from objstore.testing.setup_file import load_test_setup  # noqa: PLC0415 - optional, and slow to import
+
+            self._setup = load_test_setup(setup_file)
+        # With declared users, `mock_aws` would silently replace their keys with root's.
+        elif beside_moto and (access_key, secret_key) == _KEYS:
             access_key, secret_key = _MOTO_KEYS
         self._is_s3_only = beside_moto
         self.access_key = access_key
@@ -95,6 +102,8 @@ class S3Server(Arrangements):
         if isinstance(directories, (str, Path)):
             directories = (directories,)
         self._scratch = Path(tempfile.mkdtemp(prefix="objstore-test-"))
+        if self._setup is not None:
+            (self._scratch / SETUP_NAME).write_text(self._setup.encode(), encoding="ascii")
         if not directories:
             directories = (self._scratch / "data",)
             directories[0].mkdir()  # what exists may have any name, and that of TMPDIR is not ours
@@ -134,30 +143,47 @@ class S3Server(Arrangements):
             raise ServerFailed("server is not running")
         return self._process.pid
 
-    def client_arguments(self) -> dict[str, Any]:
-        """Return keyword arguments for `boto3.client("s3", ...)`."""
+    def _keys_of(self, user: str | None) -> tuple[str, str]:
+        if user is None:
+            return self.access_key, self.secret_key
+        if self._setup is None:
+            raise ValueError(
+                f"the user {user!r} needs setup_file=, or objstore_setup_file in pytest"
+            )
+        if user not in (declared := self._setup.credentials()):
+            names = ", ".join(declared) or "nobody"
+            raise ValueError(f"the setup file has no key for {user!r}; it has keys for {names}")
+        return declared[user]
+
+    def client_arguments(self, *, user: str | None = None) -> dict[str, Any]:
+        """Return keyword arguments for `boto3.client("s3", ...)`, for root or a user or service account of the setup file."""
+        access_key, secret_key = self._keys_of(user)
         arguments: dict[str, Any] = {
             "endpoint_url": self.endpoint_url,
-            "aws_access_key_id": self.access_key,
-            "aws_secret_access_key": self.secret_key,
+            "aws_access_key_id": access_key,
+            "aws_secret_access_key": secret_key,
             "region_name": self.region,
         }
         if self.tls is not None:
             arguments["verify"] = str(self.tls.authority)
         return arguments
 
-    def client(self, service: str = "s3", **more: Any) -> Any:
+    def client(self, service: str = "s3", *, user: str | None = None, **more: Any) -> Any:
         """Return a boto3 client for this server that ignores local AWS profiles and proxies. Requires boto3."""
         with _making_clients, only_variables(self):
-            return self._session.client(service, **self.client_arguments() | more)
+            return self._session.client(service, **self.client_arguments(user=user) | more)
 
     @cached_property
     def _session(self) -> Any:
         return new_session()
 
-    def environment(self) -> AbstractContextManager[dict[str, str]]:
+    @contextlib.contextmanager
+    def environment(self, *, user: str | None = None) -> Iterator[dict[str, str]]:
         """Return a context manager that points the `AWS_*` environment variables at this server, and yields them."""
-        return aws_environment(self, is_s3_only=self._is_s3_only)
+        with aws_environment(self, is_s3_only=self._is_s3_only) as variables:
+            variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"] = self._keys_of(user)
+            os.environ.update(variables)
+            yield variables
 
     def bucket(self, name: str = "") -> AbstractContextManager[str]:
         """Return a context manager that creates a bucket, by default with a unique name, and deletes it and its contents."""
@@ -245,7 +271,7 @@ class S3Server(Arrangements):
 
     def reset(self) -> None:
         """See `Arrangements`."""
-        if self._seed is None:
+        if self._seed is None and self._setup is None:
             if self.ask("has_identities"):
                 super().reset()
                 return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -43,6 +44,7 @@ COMMANDS = {
     "pytest": (PYTEST, "1 passed"),
     "global_client": ((*PYTEST, "-n", "2"), "1 passed"),
     "own_server": ((*PYTEST, "-n", "2"), "2 passed"),
+    "setup": (PYTEST, "2 passed"),
     "rollback": (PYTEST, "2 passed"),
     "trouble": (PYTEST, "4 passed"),
     "archives": ((*PYTEST, "-o", "objstore_aws_rules=true"), "1 passed"),
@@ -61,7 +63,7 @@ COMMANDS = {
 
 def test_every_example_is_run():
     """One that lost its label would grow wrong without anybody noticing."""
-    assert set(EXAMPLES) == set(COMMANDS)
+    assert set(EXAMPLES) == {*COMMANDS, "setup_options"}
     assert PAGE.count("```") == 2 * len(EXAMPLES)
 
 
@@ -74,6 +76,9 @@ def test_the_example_works(name, tmp_path, closed_address):
     (tmp_path / file).write_text(example, encoding="utf-8")
     (tmp_path / "settings.py").write_text(DJANGO_SETTINGS, encoding="utf-8")
     (tmp_path / "test_other.py").write_text(ANOTHER_CLASS, encoding="utf-8")
+    if name == "setup":
+        (tmp_path / "pytest.ini").write_text(EXAMPLES["setup_options"], encoding="utf-8")
+        shutil.copy(ROOT / "deploy/setup/setup.toml", tmp_path)
     arguments, told = COMMANDS[name]
     nothing_found = {
         "AWS_ENDPOINT_URL": f"http://{closed_address}",

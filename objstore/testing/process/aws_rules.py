@@ -111,7 +111,7 @@ class _AwsPipeline(Pipeline):
     ) -> archives.Restore | None:
         context = exchange.context
         version = await self._find_version(context.bucket, key, version_id) if key else None
-        return version and self._restores.find(context.bucket, version, context.now)
+        return self._restores.find(context.bucket, version, context.now) if version else None
 
     async def _begin_restore(self, exchange: Any, document: Element) -> None:
         """The product has authorized the request, and checked that the object has an archive class."""

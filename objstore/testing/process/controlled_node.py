@@ -21,6 +21,7 @@ from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
 from objstore.storage.layout import is_own_name
 from objstore.tasks import background
+from objstore.testing.endpoint import SETUP_NAME
 from objstore.testing.process.controlled_app import ControlledApp, ControlledConsole
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.due_actions import advance_in_steps
@@ -49,6 +50,11 @@ class ControlledNode:
         self.clock = clock
         self._saved = scratch / "snapshots"
         self._restores = scratch / RESTORES
+        self._setup = None
+        if (scratch / SETUP_NAME).exists():
+            from objstore.setup.file import decode_setup  # noqa: PLC0415 - optional, and slow to import
+
+            self._setup = decode_setup((scratch / SETUP_NAME).read_text(encoding="ascii"))
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
@@ -101,7 +107,9 @@ class ControlledNode:
         """Open the node, and reopen it after each change until `close`. Its task groups need all of this in one task."""
         while True:
             try:
-                async with open_node(self._settings, readiness, clock=self.clock) as node:
+                async with open_node(
+                    self._settings, readiness, clock=self.clock, setup=self._setup
+                ) as node:
                     self._change = asyncio.get_running_loop().create_future()
                     self._node.set_result(node)
                     change = await self._change
@@ -147,7 +155,7 @@ class ControlledNode:
                 self._node.set_result(node)
 
     async def reset(self) -> None:
-        """Remove everything except the buckets that the server was started with."""
+        """Remove everything except the buckets and the setup that the server was started with."""
         await self._reopen(self._empty)
         self.app.has_identities = False
 

@@ -24,7 +24,7 @@ NOT_COMPARED = {
     "MinIO does not implement it": (
         r".*(Analytics|IntelligentTiering|Inventory|Metrics)Configurations?|.*(OwnershipControls|PublicAccessBlock|Resource)"
         r"|PutBucket(AccelerateConfiguration|Logging|RequestPayment|Website|Cors)|DeleteBucketCors|.*Bucket(Quota|Snapshots?)"
-        r"|UpdateObjectEncryption|RenameObject|MergeVersions"
+        r"|UpdateObjectEncryption|RenameObject|MergeVersions|GetBucketDefaultStorageClass"
     ),
     "MinIO needs a remote tier": r"RestoreObject",
     "it reports or starts background work": r".*BucketReplication(Metrics|Resync)",

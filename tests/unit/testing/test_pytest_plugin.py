@@ -33,6 +33,7 @@ def test_fixtures_are_what_the_plugin_offers():
         "objstore_server",
         "s3_bucket",
         "s3_client",
+        "s3_client_for",
         "s3_environment",
         "s3_make_bucket",
         "s3_module_bucket",
