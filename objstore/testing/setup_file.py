@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
+import json
+import re
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from objstore.config.settings import Settings
+from objstore.model.key_ids import key_name
 from objstore.setup.file import Setup, SetupError, load_setup
 from objstore.setup.schema import SecretSource
 
-__all__ = ["load_test_setup"]
+__all__ = ["load_test_setup", "with_master_keys"]
 
 _UNREAD: Final = SecretSource(env="UNREAD")
 
@@ -34,3 +39,13 @@ def load_test_setup(path: Path | str) -> Setup:
     return Setup(
         file, {key: f"test-{hashlib.sha256(key.encode()).hexdigest()[:20]}" for key in keys}
     )
+
+
+def with_master_keys(settings: Settings, setup: Setup) -> Settings:
+    """Declare the master keys that the buckets name, so that the server creates them at their first use."""
+    documents = json.dumps([bucket.encryption for bucket in setup.file.buckets.values()])
+    names = filter(None, map(key_name, re.findall(r'"KMSMasterKeyID": "([^"]+)"', documents)))
+    kms = dataclasses.replace(
+        settings.kms, kms_keys=(*settings.kms.kms_keys, *dict.fromkeys(names))
+    )
+    return dataclasses.replace(settings, kms=kms)

@@ -53,8 +53,10 @@ class ControlledNode:
         self._setup = None
         if (scratch / SETUP_NAME).exists():
             from objstore.setup.file import decode_setup  # noqa: PLC0415 - optional, and slow to import
+            from objstore.testing.setup_file import with_master_keys  # noqa: PLC0415 - see above
 
             self._setup = decode_setup((scratch / SETUP_NAME).read_text(encoding="ascii"))
+            self._settings = with_master_keys(settings, self._setup)
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()

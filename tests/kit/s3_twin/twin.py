@@ -225,7 +225,7 @@ class S3Twin:
         """An id that does not exist is no error (4.15.6)."""
         version = self.find(key, label)
         if version is None:
-            return answer(204, version=None if label == "null" else label)
+            return answer(204)
         if self.current(key) in (version, None):
             self._touch(key)
         self.versions[key].remove(version)

@@ -287,6 +287,8 @@ def test_delete_of_a_marker_brings_the_object_back(run):
         marker = (await world.delete(bucket, b"k")).version_id
         answer = await world.delete(bucket, b"k", marker)
         assert (answer.is_delete_marker, answer.version_id) == (True, marker)
+        again = await world.delete(bucket, b"k", marker)
+        assert (again.is_delete_marker, again.version_id) == (False, marker)
         assert await world.get(bucket) == b"v"
 
     run(story)

@@ -10,14 +10,17 @@ from objstore.testing import S3Server, ServerFailed
 
 PRODUCTION = """
 [buckets.box]
-notification = { QueueConfigurations = [{ QueueArn = "arn:aws:sqs:us-east-1:111122223333:jobs", Events = ["s3:ObjectCreated:*"] }] }
+encryption.Rules = [{ ApplyServerSideEncryptionByDefault = { SSEAlgorithm = "aws:kms", KMSMasterKeyID = "alias/prod" } }]
+notification.QueueConfigurations = [{ QueueArn = "arn:aws:sqs:us-east-1:111122223333:jobs", Events = ["s3:ObjectCreated:*"] }]
 
 [users.reader]
 secret_key = { file = "absent" }
 policies = ["AmazonS3ReadOnlyAccess"]
 
-[users.writer]
+[users.keyless]
 access_key = ""
+
+[users.writer]
 policies = ["AmazonS3FullAccess"]
 
 [service_accounts.nightly]
@@ -55,9 +58,9 @@ def test_the_keys_that_moto_sets_do_not_make_a_user_root(s3_server):
         moto.list_buckets()
 
 
-@pytest.mark.parametrize("name", ["writer", "raeder", ""])
+@pytest.mark.parametrize("name", ["keyless", "raeder", ""])
 def test_a_user_without_a_key_is_an_error(s3_client_for, name):
-    with pytest.raises(ValueError, match="reader, nightly"):
+    with pytest.raises(ValueError, match="reader, writer, nightly"):
         s3_client_for(name)
 
 
