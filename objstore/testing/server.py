@@ -168,8 +168,12 @@ class S3Server(Arrangements):
             arguments["verify"] = str(self.tls.authority)
         return arguments
 
-    def client(self, service: str = "s3", *, user: str | None = None, **more: Any) -> Any:
-        """Return a boto3 client for this server that ignores local AWS profiles and proxies. Requires boto3."""
+    def client(self, service: str = "s3", **more: Any) -> Any:
+        """Return a boto3 client for this server that ignores local AWS profiles and proxies. Requires boto3.
+
+        `user=` is as in `client_arguments`. The other arguments go to boto3.
+        """
+        user = more.pop("user", None)
         with _making_clients, only_variables(self):
             return self._session.client(service, **self.client_arguments(user=user) | more)
 
@@ -271,6 +275,7 @@ class S3Server(Arrangements):
 
     def reset(self) -> None:
         """See `Arrangements`."""
+        self.ask("end_delays")
         if self._seed is None and self._setup is None:
             if self.ask("has_identities"):
                 super().reset()

@@ -82,7 +82,7 @@ class _AwsPipeline(Pipeline):
         now: Instant,
     ) -> HeaderPairs:
         name, decode, documents = operation.name, operation.decode, []
-        region = "" if OWN_HEADER in request.headers else regions.signed_region(proof)
+        region = "" if OWN_HEADER in request.headers else regions.signed_region(request, proof)
         bucket = await self._registry.find(request.bucket or "")
         if bucket and region not in {"", bucket.region} and name not in regions.IN_ANY_REGION:
             exchange.region = bucket.region

@@ -30,6 +30,7 @@ class ControlHandler:
             "snapshot": node.save,
             "restore": node.restore,
             "arrange": self._add_fault,
+            "end_delays": self._end_delays,
             "calm": self._clear,
             "requests": self._requests,
             "unused_faults": self._unused_faults,
@@ -68,8 +69,12 @@ class ControlHandler:
     async def _unused_faults(self) -> list[RequestInfo]:
         return self._node.app.faults.unused()
 
+    async def _end_delays(self) -> None:
+        await self._node.app.end_delays()
+
     async def _clear(self) -> None:
         self._node.app.faults.clear()
+        await self._node.app.end_delays()
         self._node.app.recorded.clear()
         self._clock.freeze(None)
         self._clock.advanced_ms = 0

@@ -26,6 +26,7 @@ from objstore.s3.target import parse_target
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
 from objstore.service.permits import Permits
+from objstore.tasks import wait_for_event
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.faults import FaultRules, RequestInfo, error_named
@@ -40,6 +41,7 @@ _GENERATED_TOKEN: Final = re.compile(
 """A random UUID, which SDKs send as the client token of RenameObject and never use again."""
 _OTHER_SERVICE: Final = re.compile(rb"/(?!s3|sts/|iam/)([\w-]+)/aws4_request")
 _RECORDED_MAX: Final = 10_000
+_FINISH_S: Final = 10.0
 _FLUSH_S: Final = 0.05
 """The time for sent bytes to leave before the connection is dropped."""
 
@@ -70,6 +72,7 @@ class ControlledApp:
         self._idle = asyncio.Event()
         self._idle.set()
         self._requests_count = 0
+        self._delays: set[asyncio.Event] = set()
         self.faults = FaultRules()
         self.recorded: deque[RecordedRequest] = deque(maxlen=_RECORDED_MAX)
         self.has_identities = False
@@ -77,6 +80,13 @@ class ControlledApp:
 
     async def wait_until_idle(self) -> None:
         await self._idle.wait()
+
+    async def end_delays(self) -> None:
+        """Let the delayed requests finish now, so that none writes into the next test."""
+        if self._delays:
+            for ended in self._delays:
+                ended.set()
+            await wait_for_event(self._idle, _FINISH_S)
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         node = await self._opened()
@@ -127,9 +137,14 @@ class ControlledApp:
     async def _inject_faults(
         self, node: Node, exchange: _Exchange, scope: MutableMapping[str, Any], receive: Receive
     ) -> None:
-        for rule in self.faults.take(exchange.request):
-            if rule.delay_s:
-                await asyncio.sleep(rule.delay_s)
+        rules = self.faults.take(exchange.request)
+        if delay_s := sum(rule.delay_s for rule in rules):
+            self._delays.add(ended := asyncio.Event())
+            try:
+                await wait_for_event(ended, delay_s)
+            finally:
+                self._delays.remove(ended)
+        for rule in rules:
             if rule.cut_after_bytes == 0:
                 raise asyncio.CancelledError  # makes the HTTP server drop the connection
             exchange.left_bytes = 0 if rule.loses_response else rule.cut_after_bytes

@@ -147,8 +147,9 @@ def _checked_operation(rule: FaultRule) -> str:
 def error_named(name: str) -> ObjstoreError:
     """Return the error with an S3 code, or of a class of `objstore.model.errors`. Raises `ValueError`."""
     kind = ObjstoreError.registry.get(name)
+    if kind not in ERROR_CODES:  # The class nearest to the root has the most general message.
+        kinds = [one for one, row in ERROR_CODES.items() if row.code == name]
+        kind = min(kinds, key=lambda one: len(one.__mro__), default=None)
     if kind is None:
-        kind = next((kind for kind, row in ERROR_CODES.items() if row.code == name), None)
-    if kind is None:
-        raise ValueError(f"{name!r} is not an S3 error code, such as SlowDown")
+        raise ValueError(f"{name!r} is not an S3 error code that objstore sends, such as SlowDown")
     return kind()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from objstore.model import errors
@@ -17,6 +18,10 @@ __all__ = ["ERRORS", "IN_ANY_REGION", "check_new_bucket", "signed_region", "wron
 
 IN_ANY_REGION: Final = ("CreateBucket", "GetBucketLocation")
 _GLOBAL: Final = "us-east-1"
+_FROM_GLOBAL: Final = re.compile(
+    r"(?!cn|us-east-1)..-(central|(north|south)(east|west)?|east|west)-."
+)
+"""The form of the regions in which the global endpoint creates buckets."""
 
 
 class IllegalLocationConstraint(errors.InvalidRequest):
@@ -38,10 +43,12 @@ ERRORS: Final[dict[type[errors.ObjstoreError], S3ErrorCode]] = {
 }
 
 
-def signed_region(proof: Authenticated | Anonymous) -> str:
+def signed_region(request: S3Request, proof: Authenticated | Anonymous) -> str:
     """Return an empty string for an anonymous request or Signature Version 2."""
-    scope = isinstance(proof, Authenticated) and proof.scope
-    return scope.decode().split("/")[1] if scope else ""
+    if not isinstance(proof, Authenticated):
+        return ""
+    scope = proof.scope.decode() or (request.form or {}).get("x-amz-credential", "")
+    return "".join(scope.split("/")[-3:-2])
 
 
 def wrong_region(request: S3Request, region: str, bucket: BucketRecord) -> errors.ObjstoreError:
@@ -60,7 +67,7 @@ def check_new_bucket(
             f"The {constraint or 'unspecified'} location constraint is incompatible for the region "
             "specific endpoint this request was sent to."
         )
-    if constraint and aws_region(constraint) in {"", _GLOBAL}:
+    if region == _GLOBAL and constraint and not _FROM_GLOBAL.fullmatch(aws_region(constraint)):
         raise errors.InvalidLocationConstraint(location_constraint=constraint)
     if ACCOUNT_REGIONAL_NAME.fullmatch(request.bucket) and not request.is_account_regional:
         raise MissingNamespaceHeader("This name needs x-amz-bucket-namespace: account-regional.")

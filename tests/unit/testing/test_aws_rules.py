@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 import pytest
+import urllib3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -46,7 +47,8 @@ def restore(s3, where, tier="Standard", days=2):
         ("us-east-1", "eu-west-1", 200),
         ("eu-west-1", "EU", 200),
         ("us-east-1", "us-east-1", "InvalidLocationConstraint"),
-        ("us-east-1", "moon", "InvalidLocationConstraint"),
+        ("us-east-1", "eu-wset-1", "InvalidLocationConstraint"),
+        ("us-east-1", "us-gov-west-1", "InvalidLocationConstraint"),
         ("eu-west-1", "", "IllegalLocationConstraintException"),
         ("eu-west-1", "eu-west-2", "IllegalLocationConstraintException"),
     ],
@@ -64,6 +66,9 @@ def test_a_bucket_responds_only_in_its_region(s3_server):
     assert outcome(s3.create_bucket, Bucket="box") == "BucketAlreadyOwnedByYou"
     url = s3.generate_presigned_url("get_object", {"Bucket": "box", "Key": "k"})
     assert b"expecting" in s3_server.get(url.removeprefix(s3_server.endpoint_url))[1]
+    form = s3.generate_presigned_post("box", "k")
+    fields = form["fields"] | {"file": ("k", b"v")}
+    assert b"expecting" in urllib3.request("POST", form["url"], fields=fields).data
     s3.put_object(Bucket="box", Key="k", Body=b"v")
     assert [seen.status for seen in s3_server.requests if seen.key] == [400, 301, 200]
 

@@ -43,7 +43,7 @@ def test_a_reset_returns_to_the_declared_state(s3_server, s3_client_for):
         nightly.put_object(Bucket="box", Key="k")
         with pytest.raises(ClientError, match="AccessDenied"):
             reader.delete_object(Bucket="box", Key="k")
-        s3_server.client("iam").delete_access_key(UserName="reader", AccessKeyId="reader")
+        s3_server.client("iam").create_user(UserName="undeclared")
         s3_server.reset()
 
 

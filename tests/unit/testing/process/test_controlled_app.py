@@ -80,3 +80,16 @@ def test_own_pages_and_nonsense_pass(app):
         await asyncio.wait_for(wrapper.wait_until_idle(), 1)
 
     asyncio.run(story())
+
+
+def test_delayed_requests_finish_before_the_next_test(app):
+    async def story():
+        wrapper = app()
+        wrapper.faults.add(FaultRule(operation="PutObject", delay_s=3600))
+        async with asyncio.TaskGroup() as group:
+            group.create_task(ask(wrapper, b"/box/k"))
+            await asyncio.sleep(0)
+            await wrapper.end_delays()
+            assert [one.status for one in wrapper.recorded] == [200]
+
+    asyncio.run(story())
