@@ -49,6 +49,8 @@ FEATURES = (
     "unit/cli/swap/",
     "unit/integrity/backup/test_encrypted.py",
     "unit/testing/test_arrangements.py",
+    "unit/testing/test_aws_rules.py",
     "unit/testing/test_pytest_plugin.py",
+    "unit/testing/test_setup_file.py",
 )
 CORE_PATHS = tuple(f"tests/{path}" for path in (*PURE, *FEATURES))

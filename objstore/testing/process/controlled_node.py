@@ -21,6 +21,7 @@ from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
 from objstore.storage.layout import is_own_name
 from objstore.tasks import background
+from objstore.testing.endpoint import SETUP_NAME
 from objstore.testing.process.controlled_app import ControlledApp, ControlledConsole
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.due_actions import advance_in_steps
@@ -30,11 +31,13 @@ from objstore.testing.process.unsynced import is_unsynced
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
 
-__all__ = ["ControlledNode", "open_controlled_node"]
+__all__ = ["RESTORES", "ControlledNode", "open_controlled_node"]
 
 T = TypeVar("T")
 Change = Callable[[], None]
 """A change to the data directories, made while the node is closed."""
+RESTORES = "restores"
+"""The directory of `archives.Restores`, in the scratch directory and in each saved state."""
 _IDLE_S = 10.0
 """How long requests in flight may delay the closing of the node."""
 
@@ -46,6 +49,14 @@ class ControlledNode:
         self._settings = settings
         self.clock = clock
         self._saved = scratch / "snapshots"
+        self._restores = scratch / RESTORES
+        self._setup = None
+        if (scratch / SETUP_NAME).exists():
+            from objstore.setup.file import decode_setup  # noqa: PLC0415 - optional, and slow to import
+            from objstore.testing.setup_file import with_master_keys  # noqa: PLC0415 - see above
+
+            self._setup = decode_setup((scratch / SETUP_NAME).read_text(encoding="ascii"))
+            self._settings = with_master_keys(settings, self._setup)
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
@@ -98,7 +109,9 @@ class ControlledNode:
         """Open the node, and reopen it after each change until `close`. Its task groups need all of this in one task."""
         while True:
             try:
-                async with open_node(self._settings, readiness, clock=self.clock) as node:
+                async with open_node(
+                    self._settings, readiness, clock=self.clock, setup=self._setup
+                ) as node:
                     self._change = asyncio.get_running_loop().create_future()
                     self._node.set_result(node)
                     change = await self._change
@@ -144,7 +157,7 @@ class ControlledNode:
                 self._node.set_result(node)
 
     async def reset(self) -> None:
-        """Remove everything except the buckets that the server was started with."""
+        """Remove everything except the buckets and the setup that the server was started with."""
         await self._reopen(self._empty)
         self.app.has_identities = False
 
@@ -156,8 +169,7 @@ class ControlledNode:
         number = 1 + len(list(self._saved.glob("*")))  # some may be from before a restart
         await self._without_rollback()
         await self._reopen(lambda: self._copy_out(self._saved / str(number)))
-        if self._is_temporary:
-            await self._while_idle(self._rollback.prepare, number)
+        await self._prepare_rollback(number)
         return number
 
     async def restore(self, number: object) -> None:
@@ -169,7 +181,11 @@ class ControlledNode:
             return
         await self._reopen(lambda: self._copy_in(saved))
         self.app.has_identities = True  # the saved state may have some
-        if self._is_temporary:
+        await self._prepare_rollback(number)
+
+    async def _prepare_rollback(self, number: int) -> None:
+        # The fast path writes objects again, and a new write has no restore.
+        if self._is_temporary and not self._restores.exists():
             await self._while_idle(self._rollback.prepare, number)
 
     async def advance(self, *, total_ms: int) -> None:
@@ -181,17 +197,22 @@ class ControlledNode:
             )
 
     def _empty(self) -> None:
+        shutil.rmtree(self._restores, ignore_errors=True)
         for directory in self._settings.storage.dirs:
             _remove_files(directory, is_shared=self._settings.storage.bucket_directories)
 
     def _copy_out(self, saved: Path) -> None:
         for number, directory in enumerate(self._settings.storage.dirs):
             _copy_files(directory, saved / str(number))
+        if self._restores.exists():
+            shutil.copytree(self._restores, saved / RESTORES)
 
     def _copy_in(self, saved: Path) -> None:
         self._empty()
         for number, directory in enumerate(self._settings.storage.dirs):
             _copy_files(saved / str(number), directory)
+        if (saved / RESTORES).exists():
+            shutil.copytree(saved / RESTORES, self._restores)
 
 
 def _own_files(folder: Path, *, is_shared: bool = True) -> Iterator[tuple[str, list[str]]]:
