@@ -30,7 +30,11 @@ ALLOWED = {
         "server/http/listener",
         "server/http/protocol",
     ],
-    "a thread that passes each error to a caller": ["metadata/replicas/read_thread", "threads"],
+    "a thread that passes each error to a caller": [
+        "drives/last_backup",
+        "metadata/replicas/read_thread",
+        "threads",
+    ],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
     "a thread that ends a child process with its parent": ["cli/swap/process"],
