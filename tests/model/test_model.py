@@ -25,6 +25,7 @@ from tests.model.rules.rename import Rename
 from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
+from tests.model.rules.setup_files import SetupFiles
 from tests.model.rules.snapshots import Snapshots
 from tests.model.rules.warehouses import Warehouses
 from tests.model.store import INLINE_BYTES, SHAPES
@@ -88,6 +89,12 @@ def test_requests(campaign, shape):
     run(campaign, REQUESTS, {"one": on_one, "four": 16, "cluster": 4, "coded": 4}[shape])
     if campaign.sequences >= 50:  # A rule that is never chosen would find nothing.
         assert campaign.unused_rules(chosen(REQUESTS)) == set()
+
+
+@pytest.mark.parametrize("variant", ["one", extended("cluster")])
+def test_setup_files(campaign):
+    run(campaign, [SetupFiles, *REQUESTS], scaled(12, 50))
+    assert "apply_edited_export" not in campaign.unused_rules([SetupFiles])
 
 
 @pytest.mark.parametrize("variant", ["one", "one-serve"])
