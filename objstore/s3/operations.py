@@ -169,9 +169,12 @@ OPERATIONS_BY_NAME: Final[Mapping[str, Operation]] = {
 }
 
 SUBRESOURCES: Final[frozenset[str]] = frozenset(
-    flag for operation in OPERATIONS for flag in operation.flags
+    flag for operation in OPERATIONS for flag in operation.flags if flag != "part"
 )
-"""Every sub-resource name of the model. None of them may ever reach a row without flags."""
+"""The subresources of the model. None of them may ever reach a row without flags.
+
+`part` is one only in a read with `uploadId`, because applications also use that name in their own URLs.
+"""
 
 
 def check_table(operations: Sequence[Operation] = OPERATIONS) -> list[str]:

@@ -71,7 +71,9 @@ _OPERATION: Final = "x-id"
 """The parameter in which some SDKs name the operation."""
 _NEVER_TWICE: Final = SUBRESOURCES | _SELECTORS | {_VERSION}
 _HARMLESS_PREFIXES: Final = ("x-amz-", "x-id", "response-")
-_HARMLESS_NAMES: Final = frozenset(name for row in OPERATIONS for name in row.parameter_names)
+_HARMLESS_NAMES: Final = frozenset(name for row in OPERATIONS for name in row.parameter_names) - {
+    "part"
+}
 
 _RESOURCE_TYPES: Final[Mapping[str, str]] = {
     "policy": "BUCKETPOLICY",
@@ -240,7 +242,7 @@ def _subresource(method: str, query: Query) -> str:
     is_read = method in _READS
     found = ""
     for name, value in query.first.items():
-        if name in SUBRESOURCES:
+        if name in SUBRESOURCES or (name == "part" and is_read and "uploadId" in query.first):
             if found:
                 raise _conflict(found, name)
             found = name

@@ -70,6 +70,11 @@ def test_the_operations_own_parameters_do_not_change_it(operation: Operation) ->
     assert resolve(request_for(operation, *extra)).name == expected_for(operation)
 
 
+@pytest.mark.parametrize("name", ["GetObject", "HeadObject", "PutObject"])
+def test_an_applications_own_part_parameter_is_ignored(name: str) -> None:
+    assert resolve(request_for(OPERATIONS_BY_NAME[name], "part=2")).name == name
+
+
 @pytest.mark.parametrize("value", ["", "=", "=x", "=true"])
 @pytest.mark.parametrize(("method", "scope"), list(itertools.product((*METHODS, "PATCH"), Scope)))
 def test_no_subresource_reaches_a_catch_all(method: str, scope: Scope, value: str) -> None:
