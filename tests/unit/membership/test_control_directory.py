@@ -167,6 +167,7 @@ def test_an_unreadable_mirror_waits_for_etcd_with_one_warning(tmp_path, monkeypa
                 attempts.append(home.wake())
 
             monkeypatch.setattr(home.control.files, "_readable", unreadable)
+            monkeypatch.setattr("objstore.cluster.control.mirror_files._reopened", lambda *_: None)
             etcd.go()
             home.lose("a")
             await until(lambda: len(attempts) > 2)

@@ -63,7 +63,15 @@ NOT_READING = {
     "review-minio",
     "cluster control-store load",
 }
-NO_DIRECTORIES = {"bench", "capacity", "cluster secret", "import", "install-minio", "version"}
+NO_DIRECTORIES = {
+    "bench",
+    "capacity",
+    "cluster secret",
+    "import",
+    "install-minio",
+    "setup schema",
+    "version",
+}
 """Commands that are given no store's directories. Neither are those that call a node's peer port."""
 ENDLESS = ("watch", "top")
 """They follow a running server until they are interrupted."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import base64
 import hashlib
 import json
@@ -9,6 +10,7 @@ import os
 import shlex
 from contextlib import closing, suppress
 from dataclasses import replace
+from tempfile import NamedTemporaryFile
 
 import anyio
 import apsw
@@ -28,6 +30,11 @@ pytestmark = pytest.mark.usefixtures("small_layout")
 
 AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
+SETUP = NamedTemporaryFile(suffix=".toml", buffering=0)  # noqa: SIM115 - lasts as long as the process
+"""A setup file that other users can read, unlike one in the checkout."""
+SETUP.write(b"[buckets.box]\n[buckets.new]\n")
+os.fchmod(SETUP.fileno(), 0o644)
+atexit.register(SETUP.close)
 READING = [
     *("job list", "drive list", "drive retire other --dry-run"),
     *("warehouse list", "warehouse show box"),
@@ -45,10 +52,12 @@ READING = [
     *("snapshot schedule list box", "snapshot restore box first --dry-run"),
     *("ldap list", "ldap test", "policy show readonly"),
     *("limit list", "top", "job throttle", "compression status --predict"),
+    *("setup export", f"apply {SETUP.name} --dry-run"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
     "status": 1,
+    f"apply {SETUP.name}": 1,
     "ldap test": 1,
     "drive retire": 1,
     "warehouse show": 1,

@@ -142,7 +142,7 @@ def test_a_damaged_block_of_the_previous_backup_is_read_again(scene):
 
 def test_data_that_is_overwritten_and_purged_after_the_export_is_replaced(scene):
     """The first block of the old data survives and is saved, but must not stay in the backup."""
-    scene.put("key", bytes(5 * 2**20))
+    scene.put("key", bytes(13 * 2**20))
 
     def overwrite():
         old = [path for path in scene.shard_files() if path.name.split("-")[2] == "1"]
