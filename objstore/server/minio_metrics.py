@@ -144,4 +144,5 @@ class MinioMetrics:
 
 async def _attempt(source: Awaitable[Any]) -> Any:
     with suppress(ObjstoreError, TimeoutError):
-        return await asyncio.wait_for(source, _TIMEOUT_S)
+        async with asyncio.timeout(_TIMEOUT_S):
+            return await source

@@ -79,7 +79,8 @@ async def open_imported(
             readiness.private_notices["minio"] = lambda: [one.text for one in shown()]
         async with background(partial(_watch, node, directories, findings, record, is_compared)):
             with suppress(TimeoutError):
-                await asyncio.wait_for(is_compared.wait(), _COMPARE_S)
+                async with asyncio.timeout(_COMPARE_S):
+                    await is_compared.wait()
             lines = await asyncio.to_thread(shown) or _summary(settings, findings)
             notices = (
                 printable(f"{one.label:<14}{one.text}").replace(f"{_RUN} ", f"{_RUN}\n")

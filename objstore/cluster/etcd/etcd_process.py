@@ -114,7 +114,8 @@ async def _stop(process: Child) -> None:
     for end in (process.terminate, process.kill):
         with suppress(TimeoutError):
             end()
-            await asyncio.wait_for(process.wait(), STOP_TIMEOUT_S)
+            async with asyncio.timeout(STOP_TIMEOUT_S):
+                await process.wait()
             return
 
 
