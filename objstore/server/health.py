@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from objstore.integrity.scrub.service import Scrub
@@ -66,7 +67,7 @@ class HealthMonitor(Job):
         self._healers = [job for job in jobs if isinstance(job, HealingJob)]
         self._backups = next(job for job in jobs if isinstance(job, BackupMonitor))
         self._activity = activity
-        self._health = "unknown"
+        self._health, self._health_at_s = "unknown", 0.0
         if backend.peers is not None:
             from objstore.membership.health.report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
 
@@ -87,8 +88,9 @@ class HealthMonitor(Job):
         checks = replace(
             checks, problems=problems, healing=self._healing, backup=self._backups.check
         )
-        report = await checks.report()
-        self._health = report.health
+        begun_s, report = monotonic(), await checks.report()
+        if begun_s >= self._health_at_s:  # A slow report must not replace a newer one.
+            self._health, self._health_at_s = report.health, begun_s
         return report
 
     async def work(self) -> JobState:
