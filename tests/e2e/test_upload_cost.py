@@ -26,7 +26,7 @@ from tests.kit.machines.wakeup_counts import install
 install(Path(__file__).parent)
 """
 ROUNDS = 5
-CATALOG = {"led.submit": 1, "replicas.deliver": 6, "log syncs": 3}
+CATALOG = {"led.submit": 1, "replicas.deliver": 8, "log syncs": 3}
 SHARDS = {"files": 3, "links": 0, "shard syncs": 6, "bulk drive.write": 2}
 
 
@@ -57,8 +57,8 @@ def totals(store):
 @pytest.mark.parametrize(
     ("size", "count", "budget"),
     [
-        (8 * KIB, 20, CATALOG | dict.fromkeys(SHARDS, 0) | {"handoffs": 7}),
-        (300 * KIB, 10, CATALOG | SHARDS | {"handoffs": 18}),
+        (8 * KIB, 20, CATALOG | dict.fromkeys(SHARDS, 0) | {"handoffs": 9}),
+        (300 * KIB, 10, CATALOG | SHARDS | {"handoffs": 20}),
         (8 * MIB, 1, SHARDS),
     ],
 )

@@ -42,7 +42,7 @@ from objstore.metadata.replicas.events import (
 )
 from objstore.metadata.replicas.image_sender import ImageSender
 from objstore.metadata.replicas.log import LogEnd, log_ends
-from objstore.metadata.replicas.machine import READERS_MS, ReplicaMachine
+from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.replicas.queues import EventQueue, PendingCommands
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
@@ -72,7 +72,7 @@ IDLE_S: Final = 0.02
 
 Leaders then send their commit index, and followers apply the committed log entries that they have collected.
 """
-UNREAD_IDLE_S: Final = 1.0
+UNREAD_IDLE_S: Final = 0.2
 """The same without reads. Deferred work after every write would double the messages and transactions of a moderate load."""
 FULL_RETRY_S: Final = 0.5
 FULL_WAIT_S: Final = 5.0
@@ -171,9 +171,7 @@ class ReplicaStore:
 
     def note_read(self) -> None:
         """Record that a leader in this store has served a read, which a settled replica could have served more cheaply."""
-        before, self._machine.read_at = self._machine.read_at, _now()
-        if self._machine.read_at >= before + READERS_MS and self._machine.has_idle_work:
-            self.post(InspectLogs(lambda _logs: None))  # Ends the writer's longer pause.
+        self._machine.read_at = _now()
 
     def staged_digest(self, partition: PartitionId) -> bytes:
         return self._machine.installer.digest(partition)
