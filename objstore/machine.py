@@ -59,6 +59,7 @@ __all__ = [
     "limit_unsent_bytes",
     "lower_thread_priority",
     "release_ports",
+    "reports_errors_at_sync",
     "reserve",
     "resident_bytes",
     "shared_memory",
@@ -75,6 +76,8 @@ _DATA_NICE: Final = 5
 UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
 """The `statfs(2)` types of btrfs, bcachefs and NILFS."""
+_WRITE_BEHIND: Final = (0x6969, 0xFF534D42, 0xFE534D42, 0x00C36400, 0x01021997, 0x65735546)
+"""The magic numbers of NFS, CIFS, SMB2, CephFS, 9P and FUSE."""
 _OVERLAY: Final = 0x794C7630
 _LIBRARY: Final = ctypes.CDLL(None)
 _FALLOCATE: Final = getattr(_LIBRARY, "fallocate64", None) or getattr(_LIBRARY, "fallocate", None)
@@ -142,12 +145,21 @@ def sync_directory(directory: Path, sync: Callable[[int], None] | None = None) -
 
 def is_copy_on_write(directory: Path) -> bool:
     """Return whether a write to a mapped file needs free space even if the file is preallocated."""
-    status = (ctypes.c_ulong * 32)()
-    if not is_linux() or _LIBRARY.statfs(os.fsencode(directory), status):
-        return False
-    kind, inodes = status[0], status[5]
+    kind, inodes = _kind_and_inodes(directory)
     # An overlay reports the figures of its upper layer, and btrfs counts no inodes.
     return kind in _COPY_ON_WRITE or (kind == _OVERLAY and not inodes)
+
+
+def reports_errors_at_sync(directory: Path) -> bool:
+    """Return whether the filesystem can accept a write, and find out only at the sync that its server has no space for it."""
+    return _kind_and_inodes(directory)[0] in _WRITE_BEHIND
+
+
+def _kind_and_inodes(directory: Path) -> tuple[int, int]:
+    status = (ctypes.c_ulong * 32)()
+    if not is_linux() or _LIBRARY.statfs(os.fsencode(directory), status):
+        return 0, 0
+    return status[0], status[5]
 
 
 def is_locked_by_others(descriptor: int, offset: int = 0, size_bytes: int = 0) -> bool:

@@ -25,15 +25,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Final
 
 import apsw
 
 from objstore import machine
-from objstore.free_space import NO_ROOM, note_exhausted, space_of
+from objstore.free_space import space_of
 from objstore.machine import descriptors_of, sync_directory
 from objstore.model.errors import InvariantError, UnknownFormat
+from objstore.sqlite.full_errors import FullErrorTranslator
 from objstore.sqlite.overlay import is_overlaid, overlaid, vfs_of
 from objstore.sqlite.wal_index import (
     IN_MEMORY,
@@ -46,8 +46,6 @@ from objstore.sqlite.wal_index import (
 __all__ = [
     "NO_SPACE",
     "OBSTACLES",
-    "FullAtSyncError",
-    "FullErrorTranslator",
     "check_library",
     "close_writer",
     "descriptors_of",
@@ -70,7 +68,6 @@ It is large because a statement that handles several rows has different SQL text
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 OBSTACLES: Final = (apsw.FullError, apsw.BusyError, apsw.NoMemError, IndexUnavailableError)
 """The errors that keep a database from opening, but say nothing about the file or its drive."""
-_SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """SQLite's `busy_timeout` for read connections, in ms. A reader waits only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
@@ -273,41 +270,6 @@ def _connect_reader(path: Path, cache_kib: int, locking_mode: str) -> apsw.Conne
             temp_store="MEMORY",
         )
     return connection
-
-
-class FullAtSyncError(apsw.IOError):
-    """A sync ran out of space, as on NFS. The drive is intact, but unsynced writes may be lost, so the file needs recovery."""
-
-
-class FullErrorTranslator:
-    """Context manager that converts SQLite I/O errors caused by lack of space to `apsw.FullError`, which is safe to retry.
-
-    It is needed because SQLite reports an I/O error, not a full disk, if a quota is reached or the WAL index cannot grow.
-    """
-
-    def __init__(self, connection: apsw.Connection) -> None:
-        self._connection = connection
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(
-        self,
-        _kind: type[BaseException] | None,
-        error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        if isinstance(error, apsw.FullError):
-            note_exhausted(Path(self._connection.filename).parent)
-        elif isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_out_of_space(error):
-            note_exhausted(Path(self._connection.filename).parent)
-            is_sync = getattr(error, "extendedresult", 0) in _SYNC_ERRORS
-            kind = FullAtSyncError if is_sync else apsw.FullError
-            raise kind(f"not enough free space: {error}") from error
-
-    def _is_out_of_space(self, error: apsw.Error) -> bool:
-        kind = getattr(error, "extendedresult", 0)
-        return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
 
 
 def _has_space(path: Path) -> bool:

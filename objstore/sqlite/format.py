@@ -22,7 +22,8 @@ import structlog
 from msgspec import Struct, field
 
 from objstore.model.errors import UnknownFormat, check
-from objstore.sqlite.file import FullErrorTranslator, sync_directory
+from objstore.sqlite.file import sync_directory
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = ["FileFormat", "Step", "extend", "format_of", "migrate"]
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import apsw
 import pytest
 
+from objstore import machine
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.reader import CatalogReader
@@ -20,7 +21,7 @@ from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.writer import CatalogWriter
-from objstore.model.errors import DriveUnavailable
+from objstore.model.errors import DriveUnavailable, StorageFull
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 CHILD = Path(__file__).with_name("catalog_child.py")
@@ -147,7 +148,9 @@ class FailingFile(apsw.VFSFile):
 
     def xSync(self, flags):  # noqa: N802 - the name of APSW
         if self.vfs.is_failing:
-            raise apsw.IOError("injected")
+            error = apsw.IOError("injected")
+            error.extendedresult = apsw.SQLITE_IOERR_FSYNC
+            raise error
         super().xSync(flags)
         if self.is_wal and self.vfs.on_wal_sync is not None:
             self.vfs.on_wal_sync()
@@ -185,6 +188,38 @@ def test_after_a_failed_sync_nobody_is_answered_and_recovery_decides(tmp_path):
     reader.close()
     assert before is not None
     assert after is None
+
+
+@pytest.mark.usefixtures("never_idle")
+def test_recovery_does_not_find_a_commit_that_a_late_quota_error_rejected(tmp_path, monkeypatch):
+    """The frames reach the file although their sync fails. The caller removes the shards of a rejected write."""
+    monkeypatch.setattr(machine, "reports_errors_at_sync", lambda _directory: True)
+    vfs = FailingVfs()
+    bucket = bucket_record()
+    kit = CommandKit(bucket.bucket_id)
+    partition = partition_of(bucket.bucket_id, 1, b"k")
+    path = tmp_path / "catalog.sqlite"
+    (tmp_path / "crashed").mkdir()
+
+    async def scenario():
+        async with opened(path, partition, kit, on_fatal=print, vfs="failing") as writer:
+            await writer.submit(partition, kit.put(b"before"))
+            vfs.is_failing = vfs.has_quota = True
+            with pytest.raises(StorageFull):
+                await writer.submit(partition, kit.put(b"rejected"))
+            for suffix in ("", "-wal"):
+                shutil.copy(f"{path}{suffix}", tmp_path / "crashed")
+            vfs.is_failing = False
+            await writer.submit(partition, kit.put(b"after"))
+
+    def keys_in(file):
+        with closing(CatalogReader(file)) as reader:
+            keys = (b"before", b"rejected", b"after")
+            return [key for key in keys if reader.find(bucket.bucket_id, partition, key, None)[1]]
+
+    asyncio.run(scenario())
+    assert keys_in(tmp_path / "crashed" / path.name) == [b"before"]
+    assert keys_in(path) == [b"before", b"after"]
 
 
 @pytest.mark.parametrize("has_quota", [False, True], ids=["disk", "quota"])

@@ -36,7 +36,7 @@ from objstore.model.errors import (
     QuorumNotReached,
     StorageFull,
 )
-from objstore.sqlite.file import FullAtSyncError
+from objstore.sqlite.full_errors import FullAtSyncError
 from objstore.survey import attempt
 
 __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]

@@ -16,14 +16,9 @@ from objstore.cluster.control.reader import CACHE_KIB, digest_of, verified_chang
 from objstore.cluster.control.store import Change, Item
 from objstore.model.limits import MIB
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
-from objstore.sqlite.file import (
-    PAGE_BYTES,
-    FullErrorTranslator,
-    close_writer,
-    open_writer,
-    wal_size_bytes,
-)
+from objstore.sqlite.file import PAGE_BYTES, close_writer, open_writer, wal_size_bytes
 from objstore.sqlite.format import FileFormat, migrate
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = [
     "FORMAT",
@@ -196,7 +191,8 @@ class ControlWriter:
         """
         truncate = truncate and not self._ballast.is_short
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
-        with suppress(apsw.BusyError, apsw.FullError), self._full_errors:
+        full_errors = FullErrorTranslator(self._connection, is_checkpoint=True)
+        with suppress(apsw.BusyError, apsw.FullError), full_errors:
             self._connection.wal_checkpoint(mode=mode)
             self._wal_bytes = 0
 

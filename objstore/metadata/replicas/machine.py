@@ -77,7 +77,7 @@ from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.errors import DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId
-from objstore.sqlite.file import FullErrorTranslator
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = ["ReplicaMachine"]
 

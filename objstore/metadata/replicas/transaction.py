@@ -7,7 +7,11 @@ the first statement that needs them. Deferring is safe because the file has no o
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import apsw
+
+from objstore import machine
 
 __all__ = ["Transaction"]
 
@@ -18,13 +22,15 @@ class Transaction:
     def __init__(self, connection: apsw.Connection) -> None:
         self._connection = connection
         self._is_synced = True
+        self._may_skip_syncs = not machine.reports_errors_at_sync(Path(connection.filename).parent)
+        """An unsynced commit must not be lost to a quota (`objstore.sqlite.full_errors`)."""
 
     def begin(self, *, is_synced: bool, is_one_statement: bool = False) -> None:
         """Begin a transaction. With `is_one_statement`, skip `BEGIN`, so that SQLite commits the next statement by itself.
 
-        If `is_synced` is False, the commit skips fsync, and the transaction becomes durable with the next synced commit.
+        If `is_synced` is False, the commit may skip fsync, and the transaction becomes durable with the next synced commit.
         """
-        if is_synced is not self._is_synced:
+        if is_synced is not self._is_synced and self._may_skip_syncs:
             level = "FULL" if is_synced else "NORMAL"
             # This pragma takes effect when it is compiled, so a cached statement would do nothing.
             self._connection.execute(f"PRAGMA synchronous={level}", can_cache=False)

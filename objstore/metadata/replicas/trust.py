@@ -19,7 +19,7 @@ import apsw
 from objstore.consensus import ReplicaId
 from objstore.model.errors import Corrupt, CorruptRecord, UnknownFormat
 from objstore.model.names import PartitionId
-from objstore.sqlite.file import FullAtSyncError
+from objstore.sqlite.full_errors import FullAtSyncError
 
 __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 

@@ -22,8 +22,9 @@ import apsw
 from objstore.model.limits import MIB
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
-from objstore.sqlite.file import FullErrorTranslator, wal_size_bytes
+from objstore.sqlite.file import wal_size_bytes
 from objstore.sqlite.free_pages import FreePages
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = ["WalLimiter"]
 
@@ -60,7 +61,7 @@ class WalLimiter:
         free_pages: FreePages,
     ) -> None:
         self._connection = connection
-        self._full_errors = FullErrorTranslator(connection)
+        self._full_errors = FullErrorTranslator(connection, is_checkpoint=True)
         self._stats = stats
         self._ballast = ballast
         self._free_pages = free_pages

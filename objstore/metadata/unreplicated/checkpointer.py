@@ -19,7 +19,8 @@ from objstore.machine import ThreadPool
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.file import FullErrorTranslator, descriptors_of
+from objstore.sqlite.file import descriptors_of
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = ["Checkpointer"]
 
@@ -47,6 +48,8 @@ class Checkpointer:
         self._descriptor = -1
         self._pages_done = 0
         self._is_paused = False
+        self._is_disabled = machine.reports_errors_at_sync(path.parent)
+        """The pages of a partial checkpoint must not be lost to a quota (`objstore.sqlite.full_errors`)."""
         self.is_running = False
         self.is_finished = False
         """True once background checkpoints have nearly caught up or are stalled.
@@ -63,7 +66,7 @@ class Checkpointer:
             if self.is_finished:
                 self.reset()
             return False
-        if self.is_finished or self._wal.is_oversized:
+        if self._is_disabled or self.is_finished or self._wal.is_oversized:
             return True
         if not self.is_running:
             self.start()
@@ -123,7 +126,7 @@ class Checkpointer:
             # For example, no file descriptor is left. The writer can still checkpoint on its own connection.
             return 0
         try:
-            with FullErrorTranslator(self._connection):
+            with FullErrorTranslator(self._connection, is_checkpoint=True):
                 _, pages_done = self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
         except (apsw.BusyError, apsw.FullError):
             pages_done = 0

@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import InvariantError, ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.file import FullErrorTranslator
+from objstore.sqlite.full_errors import FullErrorTranslator
 
 __all__ = ["Answer", "SplitBatchError", "Transactor"]
 

@@ -16,14 +16,8 @@ import pytest
 from objstore import machine
 from objstore.free_space import Space
 from objstore.model.errors import InvariantError, UnknownFormat
-from objstore.sqlite.file import (
-    FullAtSyncError,
-    FullErrorTranslator,
-    check_library,
-    close_writer,
-    open_reader,
-    open_writer,
-)
+from objstore.sqlite.file import check_library, close_writer, open_reader, open_writer
+from objstore.sqlite.full_errors import FullAtSyncError, FullErrorTranslator
 
 NO_INODES = Space(total_files=100, free_files=0)
 SPACE_OF = "objstore.sqlite.file.space_of"
