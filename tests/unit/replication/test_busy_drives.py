@@ -67,3 +67,19 @@ def test_deadline_holds_however_busy_the_drives_are(world, body, data_id, servic
     results = upload_all(world, body, data_id, [service_s] * 3)
     stored = [result for result in results if not isinstance(result, QuorumNotReached)]
     assert len(stored) <= 30 / service_s
+
+
+@pytest.mark.parametrize(("size_mib", "late_count"), [(4, 1), (12, 0)])
+def test_a_large_shard_gets_more_time_before_it_is_left_to_repair(
+    world, body, data_id, size_mib, late_count
+):
+    """One drive needs a second, which is slow for 4 MiB but not for 12 MiB."""
+    world = world(Scheme(1, 2), 3)
+    for (name, inner), seconds in zip(world.inner.items(), [0.01, 0.01, 1], strict=True):
+        world.drives[name] = QueueingDrive(inner, seconds)
+
+    async def story():
+        async with world.store(block_bytes=4 << 20) as store:
+            return await store.write(data_id, 0, body(bytes(size_mib << 20), is_announced=True))
+
+    assert len(run_in_virtual_time(story()).misplaced) == late_count
