@@ -25,12 +25,15 @@ KINDS = {
     "foreign": "Ceph extensions",
     "unknown": "Not explained",
 }
+LISTED_TESTS_MIN = 6
+"""A reason of the kind `aws` with fewer tests is only counted. The results file has it, and it restates a rule of S3."""
 
 
 def render() -> str:
     lines = [
         *("# Conformance", ""),
         "These are the results of other projects' test suites against objstore.",
+        "Each command fails if a test that used to pass no longer does.",
         "Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).",
         *sdk_section(),
         *s3_tests_section(),
@@ -61,9 +64,8 @@ def sdk_section() -> list[str]:
     return [
         *("", "## Suites written for MinIO and moto", ""),
         "`make conformance-sdks SUITES=DIR` runs these suites against `objstore-node server`, or against the test kit where",
-        "the peer is moto. A gap is a test that passes on the peer, but fails or skips itself on objstore. The command fails",
-        "if a gap has no reason below, or if a test that used to pass no longer does. The result of each test is in",
-        "`tests/conformance/sdks/results/`.",
+        "the peer is moto. A gap is a test that passes on the peer, but fails or skips itself on objstore.",
+        "The result of each test is in `tests/conformance/sdks/results/`.",
         *(
             "",
             "| Suite | Tests | Pass on objstore | Pass on the peer | Gaps |",
@@ -80,16 +82,19 @@ def s3_tests_section() -> list[str]:
     lines = [
         *("", "## ceph/s3-tests", ""),
         "`make conformance S3_TESTS=DIR` runs `test_s3`, `test_headers`, `test_iam` and `test_sts` of commit",
-        f"{read_title(S3_TESTS_RESULTS)}. The result of each test is in `tests/conformance/{S3_TESTS_RESULTS.name}`.",
+        f"{read_title(S3_TESTS_RESULTS)}. `tests/conformance/{S3_TESTS_RESULTS.name}` has the reason for each failure.",
         "",
-        f"**{results[PASSED]} of {results.total()} tests pass.** The command fails if a test that used to pass no longer does.",
+        f"**{results[PASSED]} of {results.total()} tests pass.**",
     ]
     for kind, title in KINDS.items():
         prefix = f"{kind}: "
         found = [(n, t.removeprefix(prefix)) for t, n in results.items() if t.startswith(prefix)]
         if found:
             lines += ["", f"### {title}", "", "| Tests | Reason |", "|---|---|"]
-            lines += [f"| {count} | {text} |" for count, text in sorted(found, reverse=True)]
+            least = LISTED_TESTS_MIN if kind == "aws" else 1
+            lines += [f"| {n} | {text} |" for n, text in sorted(found, reverse=True) if n >= least]
+            if rest := [n for n, _ in found if n < least]:
+                lines.append(f"| {sum(rest)} | {len(rest)} other reasons, listed in that file |")
     return lines
 
 
@@ -120,7 +125,6 @@ def iceberg_section() -> list[str]:
         "for tables and views, with vended credentials.",
         f"**{counts[PASSED]} of {counts.total()} tests pass.** {counts[SKIPPED]} are skipped:",
         "the kit disables one, and the others need a namespace without a name.",
-        "PyIceberg 0.12's `tests/integration/test_catalog.py` passed in a manual run.",
         *("", "| Tests | Reason |", "|---|---|"),
         *(
             f"| {sum(map(reason.fits, failed))} | {reason.text} |"

@@ -26,7 +26,7 @@ PAGES = {
     "docs/s3-rules.md": cited("[Rr]ule", RULE_OR_SECTION, RULE),
     "docs/protocol.md": cited("(?:[Tt]rap|[Rr]ule)", TRAP, TRAP),
 }
-EXPLAINED = re.compile(r"^(?:- \*\*|### )(T?\d[\d.]*)(?:\*\*| )", re.MULTILINE)
+EXPLAINED = re.compile(r"^(?:- \*\*|### )(T?\d[\d.]*(?:, \d[\d.]*)*)(?:\*\*| )", re.MULTILINE)
 LINE_END = re.compile(r"\n[ \t]*(?:# )?")
 
 
@@ -45,7 +45,8 @@ def numbers_of(text: str) -> Iterator[str]:
 @pytest.mark.parametrize("page", PAGES)
 def test_what_is_cited_is_explained_once(root, files, page) -> None:
     """Nobody can look up a number that stands nowhere, or know which of two sentences is meant."""
-    explained = Counter(EXPLAINED.findall((root / page).read_text(encoding="utf-8")))
+    labels = EXPLAINED.findall((root / page).read_text(encoding="utf-8"))
+    explained = Counter(number for label in labels for number in numbers_of(label))
     missing = set()
     for path in files:
         if path.startswith(("objstore/", "tests/", "docs/")) and path.endswith(

@@ -40,9 +40,9 @@ def test_limits_page_is_what_the_constants_say(root) -> None:
     """Whoever plans a system reads the page: `make docs` writes it from the constants and keeps the measured part."""
     page = (root / "docs" / "limits.md").read_text(encoding="utf-8")
     assert page == limits_page(kept_part(page))
-    assert "| `PART_BYTES_MIN` | 5 MiB |" in page
-    assert "| `CLOCK_SKEW_MS_MAX` | 15 minutes |" in page
-    assert "| `PARTS_MAX` | 10,000 |" in page
+    assert "(4.11.4). | 5 MiB |" in page
+    assert "(2.2.11). | 15 minutes |" in page
+    assert "(4.11.3). | 10,000 |" in page
 
 
 def test_operations_page_is_current(root) -> None:

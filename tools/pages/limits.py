@@ -27,11 +27,13 @@ _OPENING: Final = """\
 This page lists the fixed limits, and shows how the store behaves with failed and full drives.
 Configurable limits are in [Settings](settings.md). Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).
 
-`make docs` generates the following table from `objstore/model/limits.py`; do not edit it by hand.
+`make docs` generates this table.
 
-| Limit | Value | Meaning |
-|---|---|---|
+| Limit | Value |
+|---|---|
 """
+_OMITTED: Final = ("INLINE_BYTES_", "SLICE_ROWS_")
+"""The settings page has the inline limits, and no request can observe the size of a slice."""
 _STEPS: Final = {
     "_BYTES": ((1024**3, "GiB"), (1024**2, "MiB"), (1024, "KiB"), (1, "bytes")),
     "_MS": (
@@ -63,8 +65,10 @@ def _rows() -> Iterator[str]:
         "a limit lacks its docstring, or is not in __all__",
     )
     for name, text in documented.items():
+        if name.startswith(_OMITTED):
+            continue
         meaning = re.sub(r"; S3 rule ([\d.]+)\.$", r" (\1).", text)
-        yield f"| `{name}` | {_amount(name, getattr(limits, name))} | {meaning} |\n"
+        yield f"| {meaning} | {_amount(name, getattr(limits, name))} |\n"
 
 
 def _documented(module: ast.Module) -> Iterator[tuple[str, str]]:

@@ -14,7 +14,7 @@ _PAGE: Final = """\
 # MinIO's SDKs
 
 minio-go, minio-java, minio-js and minio-py work with `objstore-node server`. [Conformance](conformance.md) has the results of
-their own test suites. `make docs` generates this page from the tables that the server uses.
+their own test suites. `make docs` generates this page.
 
 ## Where `server` differs from AWS
 
@@ -23,8 +23,8 @@ MinIO is more lenient than AWS, and its SDKs cannot always work with AWS's behav
 A client is recognized by a word in its `User-Agent`.
 The migration guide lists [what still differs](migrating-from-minio.md#other-differences).
 
-| Operation | `serve` | `server` | Clients | Why |
-|---|---|---|---|---|
+| Operation | `serve` | `server` | Why |
+|---|---|---|---|
 {differences}
 
 An object has its checksum even if the response omits it. To get a CRC64NVME from CompleteMultipartUpload, name the algorithm in
@@ -68,15 +68,10 @@ def minio_sdks_page() -> str:
 
 
 def _difference(row: Difference) -> str:
-    clients = f"`{row.client}`" if row.client else "all"
+    minio = f"for `{row.client}`, {row.minio}" if row.client else row.minio
     if row.client_without_setting:
-        same = row.client == row.client_without_setting
-        clients += (
-            ", also under `serve`"
-            if same
-            else f"; `{row.client_without_setting}` also under `serve`"
-        )
-    return f"| {', '.join(row.operations) or 'All'} | {row.aws} | {row.minio} | {clients} | {row.reason} |"
+        minio += f". `{row.client_without_setting}` gets this under `serve` too"
+    return f"| {', '.join(row.operations) or 'All'} | {row.aws} | {minio} | {row.reason} |"
 
 
 def _extension(row: Extension) -> str:

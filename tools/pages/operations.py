@@ -36,8 +36,8 @@ def operations_page() -> str:
         "# S3 operations",
         "",
         f"This page lists all {len(model)} operations of the S3 API and their status in objstore.",
-        "`make docs` generates it from the table that routes requests. See also [S3 features](s3-features.md).",
-        "An operation's policy action is `s3:` and its name, unless another follows in parentheses.",
+        "`make docs` generates it. See also [S3 features](s3-features.md).",
+        "An implemented operation's policy action is `s3:` and its name, unless another follows in parentheses.",
         "",
         "| Status | Operations | Meaning |",
         "|---|---|---|",
@@ -73,8 +73,10 @@ def _lists(operations: Iterable[Operation]) -> list[str]:
     """Return the operations by status. The policy action is named only where it differs from the operation."""
     names: dict[str, list[str]] = {status: [] for status in _MEANINGS}
     for row in sorted(operations, key=lambda row: row.name):
-        action = "" if row.action == f"s3:{row.name}" else f" (`{row.action}`)"
-        names[_status(row)].append(f"- {row.name}{action}")
+        status = _status(row)
+        is_named = status != NOT_IMPLEMENTED and row.action != f"s3:{row.name}"
+        action = f" (`{row.action}`)" if is_named else ""
+        names[status].append(f"- {row.name}{action}")
     return ["\n\n".join(f"### {key}\n\n" + "\n".join(rows) for key, rows in names.items() if rows)]
 
 

@@ -15,26 +15,25 @@ __all__ = ["settings_page"]
 _OPENING = """\
 # Settings
 
-This page describes the settings of `objstore-node serve`. `make docs` generates it; do not edit it by hand. For `MINIO_*`
-variables, see [Migrating from MinIO](migrating-from-minio.md).
+`make docs` generates this list of the settings of `objstore-node serve`. For `MINIO_*` variables, see
+[Migrating from MinIO](migrating-from-minio.md).
 
-Each setting has a TOML key, an environment variable and usually a flag. Flags override variables, and variables override the
-file (`--config FILE` or `OBJSTORE_CONFIG`). An unknown name is an error, and so is a number outside its range. No number may be
-negative.
+Each heading is a TOML key. Below it are the setting's environment variable with its type, and its flag. A setting is
+off or empty unless its entry gives a default. Flags override variables, and variables override the file (`--config FILE` or
+`OBJSTORE_CONFIG`). An unknown name is an error, and so is a number outside its range. No number may be negative.
 
 | Type | Format |
 |---|---|
-| Size | bytes, or with a unit: `64K`, `4MiB`, `10GB`. `K` and `KiB` are 1,024 bytes, and `KB` is 1,000 |
-| Duration | seconds, or with a unit: `250ms`, `30s`, `1.5h`, `1h30m`, `7d` |
-| List | a TOML list, a comma-separated variable, or a repeated flag |
+| `BYTES` | bytes, or with a unit: `64K`, `4MiB`, `10GB`. `K` and `KiB` are 1,024 bytes, and `KB` is 1,000 |
+| `SECONDS` | seconds, or with a unit: `250ms`, `30s`, `1.5h`, `1h30m`, `7d` |
+| `TEXT...`, `PATH...` | a TOML list, a comma-separated variable, or a repeated flag |
 
 In a cluster, a setting may differ between nodes unless its entry says that they [must agree](cluster.md#settings).
 
 Whitespace and quotes around a value are removed, but a quoted secret is an error. No shell expands values, so a directory name
 with braces, `$`, `*` or quotes is accepted only if it exists. The file must be UTF-8, or UTF-16 with a byte order mark.
 
-The root keys can also be read from files, for example with `root_secret_key_file` or `OBJSTORE_ROOT_SECRET_KEY_FILE`. Static
-accounts can be defined only in the TOML file:
+A secret can also be read from a file, for example with `OBJSTORE_ROOT_SECRET_KEY_FILE`. A table looks like this:
 
     [[accounts]]
     name = "alice"
@@ -57,28 +56,32 @@ def _sections() -> Iterator[str]:
 
 
 def _entry(row: SettingRow) -> str:
-    names = [f"`{name}`" for name in row.envs[:1]]
-    if row.flag:
-        names.append(f"`{row.flags[0]}`")
-    elif row.kind is Kind.PATHS:
-        names.append("`DIR...`")
-    kind = " or ".join(f"`{choice}`" for choice in row.choices) or row.kind.value
-    lines = [f"### `{row.names[0]}`", "", row.meaning, ""]
-    lines.append(f"- Type: {kind}. Default: {_default(row)}.")
+    facts = [f"{_usage(row)}."]
+    if default := _default(row):
+        facts.append(f"Default: `{default}`.")
     if limits := _limits(row):
-        lines.append(f"- Range: {limits}.")
+        facts.append(f"Range: {limits}.")
     if row.scope is Scope.SHARED:
-        lines.append("- All nodes must agree.")
+        facts.append("Nodes must agree.")
     elif row.scope is not Scope.PER_NODE:
-        lines.append(f"- In a cluster: {row.scope.value}.")
-    if names:
-        lines.append(f"- Set with: {', '.join(names)}.")
+        facts.append(f"In a cluster: {row.scope.value}.")
     if row.renamed:
         former = ", ".join(f"`{name}`" for name in (row.name, row.env, row.flag) if name)
-        lines.append(f"- Aliases: {former}.")
+        facts.append(f"Aliases: {former}.")
+    paragraphs = [f"### `{row.names[0]}`", " ".join(facts), row.meaning]
     if row.danger:
-        lines.append(f"- Caution: {row.danger}")
-    return "\n".join([*lines, ""])
+        paragraphs.append(f"**Caution:** {row.danger}")
+    return "\n\n".join(paragraphs) + "\n"
+
+
+def _usage(row: SettingRow) -> str:
+    kind = "|".join(row.choices) or row.kind.value
+    forms = [f"{row.envs[0]}={kind}" if row.env else f"[[{row.names[0]}]]"]
+    if row.flag:
+        forms.append(row.flags[0])
+    elif row.kind is Kind.PATHS:
+        forms.append("DIR...")
+    return ", ".join(f"`{form}`" for form in forms)
 
 
 def _limits(row: SettingRow) -> str:
@@ -92,13 +95,11 @@ def _limits(row: SettingRow) -> str:
 
 def _default(row: SettingRow) -> str:
     value = row.default
-    if value in (None, "", (), Secret("")):
-        return "none"
+    if value is False or value in (None, "", (), Secret("")):
+        return ""
     if row.kind is Kind.FLAG:
-        return f"`{str(value).lower()}`"
-    if row.kind is Kind.SECONDS:
-        return f"`{format_duration(value)}`"
-    return f"`{value}`"
+        return "true"
+    return format_duration(value) if row.kind is Kind.SECONDS else str(value)
 
 
 if __name__ == "__main__":

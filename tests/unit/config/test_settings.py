@@ -32,7 +32,8 @@ def test_documentation_lists_each_setting() -> None:
     assert text == settings_page(), "docs/settings.md is out of date: run `make docs`"
     for row in setting_rows():
         assert f"`{row.name}`" in text, f"{row.name}: run `make docs`"
-        assert not row.env or f"`{row.env}`" in text, f"{row.env}: run `make docs`"
+        for name in row.envs:
+            assert f"`{name}=" in text or f"`{name}`" in text, f"{name}: run `make docs`"
 
 
 def test_secret_never_shows_itself() -> None:
