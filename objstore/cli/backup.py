@@ -16,7 +16,7 @@ import click
 
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH, json_option
+from objstore.cli.options import PATH, json_option, peer_options
 from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
 from objstore.config.volumes import concerns_minio, store_directories, volume_of
@@ -81,7 +81,7 @@ _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all 
 
 Standalone store: list all its directories, including any whose disk has failed, or pass its --config. Its server may be running.
 
-Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
+Cluster: omit the directories, and pass any running node and the cluster secret, or a node's --config. The backup is read over
 the network from any machine, while clients keep writing. It holds all buckets at one moment, and one copy of the data.
 
 Only large objects have shards. Small objects are saved with the catalog, so a backup with 0 shards can hold many.
@@ -187,22 +187,7 @@ class _Line:
     help="Read only this share of the shards that the previous backup has. The share rotates, so with 10, ten backups in a row "
     "verify all of them. New shards and the catalog are always verified.",
 )
-@click.option(
-    "--peer-address", metavar="HOST:PORT", help="Cluster: peer address of any running node."
-)
-@click.option(
-    "--cluster-secret-file",
-    metavar="PATH",
-    type=click.Path(readable=False),
-    help="Cluster: file that contains the cluster secret.",
-)
-@click.option(
-    "--config",
-    metavar="FILE",
-    type=PATH,
-    help="The server's settings file, instead of the directories or the two options above.  [env OBJSTORE_CONFIG]",
-)
-@json_option
+@peer_options
 def backup(  # noqa: PLR0913 - one for each option
     *,
     dirs: tuple[Path, ...],
@@ -370,7 +355,7 @@ def _save_cluster(
     required=True,
     multiple=True,
     type=PATH,
-    help="Empty target directory. Repeat it for each directory that the store had. A cluster backup takes any number.",
+    help="Target directory (repeatable).",
 )
 @click.option(
     "--as-new",

@@ -157,6 +157,7 @@ def import_(
     130 if it was interrupted.
 
     \b
+    Examples:
       objstore-node import /mnt/disk1 /mnt/disk2 --to http://new:9000
       objstore-node import http://minio:9000 --to http://new:9000 --watch
       objstore-node import http://minio:9000 --to http://new:9000 --verify

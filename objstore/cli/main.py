@@ -76,6 +76,8 @@ the first start generates them and saves them in DIR/root-keys.toml.
 
 Ctrl-C, SIGTERM or closing the terminal stops the server after in-flight requests have finished.
 
+To keep the command line, variables and defaults of an existing MinIO setup, use `objstore-node server`.
+
 \b
 Examples:
   objstore-node serve --dev
@@ -125,11 +127,12 @@ _MINIO_KEYS = (
 )
 """Variables that show that the operator expects MinIO's behavior."""
 SECTIONS: Final = {
-    "Run": "serve status top healthcheck version server minio install-minio review-minio cleanup-minio",
+    "Run": "serve status top healthcheck version",
     "Buckets": "bucket search share watch import lifecycle compression report target warehouse",
     "Access": "user key policy access account ldap limit apply setup",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
     "Maintenance": "job drive scrub check locate capacity cluster bench",
+    "Migrate from MinIO": "server review-minio cleanup-minio install-minio",
 }
 """The commands in each section of the help."""
 _LAZY_COMMANDS: Final = {
@@ -436,18 +439,8 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_js
     return 0 if is_ready else 1
 
 
-@click.command(
-    "check",
-    help=_CHECK_HELP,
-    short_help="Verify the integrity of a store.",
-)
-@click.argument(
-    "dirs",
-    metavar="DIR...",
-    nargs=-1,
-    required=True,
-    type=PATH,
-)
+@click.command("check", help=_CHECK_HELP, short_help="Verify the integrity of a store.")
+@click.argument("dirs", metavar="DIR...", nargs=-1, required=True, type=PATH)
 @json_option
 def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
     from objstore.cli.cluster.check import print_check  # noqa: PLC0415 - see the module docstring

@@ -1,4 +1,4 @@
-"""The stand-in for MinIO's program: `objstore-node minio`, and `install-minio`, which writes a launcher for it."""
+"""The stand-in for MinIO's program: the hidden command `minio`, and `install-minio`, which writes a launcher for it."""
 
 from __future__ import annotations
 
@@ -55,9 +55,7 @@ class _Minio(Commands):
         return cli.get_command(context, name)
 
 
-@click.group(
-    cls=_Minio, help=_HELP, epilog=f"\b\n{_VERSION}", short_help="Run like the `minio` program."
-)
+@click.group(cls=_Minio, help=_HELP, epilog=f"\b\n{_VERSION}", hidden=True)
 @click.version_option(__version__, "-v", "--version", message=_VERSION)
 def minio() -> None:
     pass

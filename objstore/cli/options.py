@@ -25,6 +25,7 @@ __all__ = [
     "hidden_flag",
     "json_option",
     "option_group",
+    "peer_options",
     "with_examples",
 ]
 
@@ -104,6 +105,20 @@ def option_group(*options: Callable[[Any], Any]) -> Callable[[_Function], _Funct
         return function
 
     return decorate
+
+
+peer_options: Final = option_group(
+    click.option("--peer-address", metavar="HOST:PORT", help="Peer address of any running node."),
+    click.option(
+        "--cluster-secret-file",
+        type=click.Path(readable=False),
+        metavar="PATH",
+        help="File that contains the cluster secret.",
+    ),
+    config_option,
+    json_option,
+)
+"""The options of a command that connects to a node's peer port."""
 
 
 def hidden_alias(command: click.Command, name: str) -> click.Command:

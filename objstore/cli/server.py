@@ -55,7 +55,6 @@ Examples:
   objstore-node server /data --console-address :9001
   objstore-node server '/mnt/disk{1...4}'
   objstore-node server 'http://node{1...4}/data{1...2}'
-  objstore-node minio server /data
 """
 
 
@@ -83,7 +82,11 @@ class _Command(click.Command):
         return super().parse_args(context, words + rest)
 
 
-@click.command(cls=_Command, help=_HELP, short_help="Serve S3 as a replacement for `minio server`.")
+@click.command(
+    cls=_Command,
+    help=_HELP,
+    short_help="Replace `minio server`, with MinIO's options and defaults.",
+)
 @click.argument("volumes", metavar="VOLUME...", nargs=-1)
 @click.option("--address", metavar="HOST:PORT", help="S3 address.  [default: :9000]")
 @click.option("--console-address", metavar="HOST:PORT", help="Console address.  [default: :9001]")

@@ -13,7 +13,7 @@ from tools.pages.cli import commands
 
 VISIBLE = dict(commands(with_aliases=False))
 LEAVES = {name: one for name, one in VISIBLE.items() if not isinstance(one, click.Group)}
-SERVERS = {"serve", "server", "minio server"}
+SERVERS = {"serve", "server"}
 """Their options are the settings, or MinIO's."""
 OPTIONS = [
     (name, option)
@@ -31,12 +31,11 @@ OWN_VERBS = {
     "access": "denied explain rejected",
     "account": "add-key remove-key quota",
     "bucket": "policy quota",
-    "cluster": "check drain finalize plan recover resolve secret throttle",
+    "cluster": "check drain finalize plan recover resolve secret",
     "drive": "retire",
     "job": "throttle",
     "lifecycle": "preview",
     "master-key": "protect rewrap rotate",
-    "minio": "server",
     "pitr": "window",
     "replication": "resync",
     "scrub": "dismiss",
@@ -84,6 +83,10 @@ def flags(command):
 def test_every_top_level_command_is_in_one_section():
     listed = [name for names in SECTIONS.values() for name in names.split()]
     assert sorted(listed) == sorted(name for name in VISIBLE if " " not in name)
+
+
+def test_no_command_is_shown_under_two_names():
+    assert len({one.callback for one in LEAVES.values()}) == len(LEAVES)
 
 
 def test_groups_are_singular_nouns():
@@ -173,4 +176,5 @@ def test_help_names_no_hidden_alias():
         f"{one.help} {[getattr(option, 'help', '') for option in one.params]}"
         for one in VISIBLE.values()
     )
+    texts = texts.replace("`minio`", "")  # MinIO's program
     assert [name for name in former if re.search(rf"(objstore-node |`){name}[ `\n]", texts)] == []

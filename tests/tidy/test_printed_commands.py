@@ -15,7 +15,7 @@ VALUE = "1"
 """Stands for an interpolated value."""
 QUOTED = re.compile(r"`objstore-node ([^`]+)`")
 HEADING = re.compile(r"objstore-node [\w -]*?(cannot|could not) [\w ]+:|objstore-node bench: .*")
-HELP_CALLS = {"admin_command", "command_group", "with_examples"}
+HELP_CALLS = {"_cluster_command", "admin_command", "command_group", "with_examples"}
 WITHOUT_STORE = {"cli/options.py", "cli/output.py", "cli/minio.py"}
 """They build examples or commands, or write a launcher."""
 PRINTED_BY_CALLER = {f"cli/cluster/{name}.py" for name in ("recover", "status", "wait")} | {

@@ -19,7 +19,8 @@ _PROGRAM: Final = "objstore-node"
 _OPENING: Final = """\
 # Command-line reference
 
-This page describes every `objstore-node` command; `objstore-node COMMAND --help` prints the same text. `make docs` generates it.
+This page describes every `objstore-node` command; `objstore-node COMMAND --help` prints the same text, with more examples.
+`make docs` generates it.
 
 ## Conventions
 
@@ -33,14 +34,28 @@ This page describes every `objstore-node` command; `objstore-node COMMAND --help
   [admin API](administration.md). With the root keys, they also work on a stopped store.
   `cluster` commands use a node's peer port.
 """
-_SERVERS: Final = frozenset({"serve", "server"})
-"""Their options are the settings, which have their own page."""
+_FORMER: Final = """\
+## Former names
+
+These spellings from earlier releases still work, but the help does not show them. The hidden command `minio` is what the script
+of [`install-minio`](#install-minio) runs. The former names of `job throttle` use the peer port if one is configured."""
+_REPLACED: Final = {
+    "cluster pace": "job throttle",
+    "cluster throttle": "job throttle",
+    "minio server": "server",
+    "policy attach USER POLICY": "policy attach POLICY --user USER",
+    "policy detach USER POLICY": "policy detach POLICY --user USER",
+    "snapshot credentials --format json": "--json",
+}
+"""The former spellings that are not plain aliases."""
 _SHARED_MIN: Final = 6
 """Options that this many commands share are described once."""
 _CONNECTION: Final = "Uses the root keys"
 """The paragraph of every admin command, which the opening replaces."""
 _SUMMARY_WIDTH: Final = 200
 _CODE: Final = re.compile(r"(`[^`]*`)")
+_NAME: Final = re.compile(r"[a-zA-Z./-][\w./-]*|\d+/[\w.]*|\w{32}")
+"""A flag, name, path, key or ID in an example. Unlike an address or a quantity, it shows no syntax."""
 
 
 def commands(
@@ -62,25 +77,20 @@ def cli_page() -> str:
     uses = Counter(row for command in visible.values() for row in _option_rows(command).values())
     shared = [row for row, count in uses.items() if count >= _SHARED_MIN]
     index = [
-        f"| {title} | {', '.join(f'[`{name}`](#{name})' for name in names.split())} |"
-        for title, names in SECTIONS.items()
+        f"| {title} | {', '.join(map(_link, names.split()))} |" for title, names in SECTIONS.items()
     ]
     blocks = [
         _OPENING.rstrip(),
         _table("Task", index, "Commands"),
         "## Common options",
-        _table("Option", shared),
+        "\n".join(shared),
     ]
     described: dict[str, str] = {}
     for top in (name for names in SECTIONS.values() for name in names.split()):
         for name, command in visible.items():
             if name.split()[0] == top:
                 blocks += _section(name, command, shared, described)
-    blocks += [
-        "## Former names",
-        "These names from earlier releases still work, and so does `policy attach|detach USER POLICY`.",
-    ]
-    blocks.append(_table("Former name", list(_alias_rows(visible)), "Current name"))
+    blocks += [_FORMER, _table("Former name", sorted(_alias_rows(visible)), "Current name")]
     return "\n\n".join(blocks) + "\n"
 
 
@@ -93,7 +103,7 @@ def _section(
     name: str, command: click.Command, shared: list[str], described: dict[str, str]
 ) -> Iterator[str]:
     yield f"{'###' if ' ' in name else '##'} {name}"
-    if name in _SERVERS:
+    if name == "serve":  # Its options are the settings, which have their own page.
         summary = command.get_short_help_str(_SUMMARY_WIDTH)
         yield f"{summary} See `{_PROGRAM} {name} --help` and [settings.md](settings.md)."
         return
@@ -109,49 +119,75 @@ def _section(
     rows = _option_rows(command)
     if arguments := arguments + ["[--yes]"] * ("--yes" in rows):
         yield f"Arguments: `{' '.join(arguments)}`"
-    blocks = (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
-    yield from (block for block in blocks if block != f"```\n{_PROGRAM} {name}\n```")
+    for text in paragraphs:
+        if text.startswith("\b\nExample"):
+            yield from _literal(_examples(command, text))
+        elif text.startswith("\b"):
+            yield from _literal(text.split("\n")[1:])
+        elif (first := described.setdefault(text, name)) != name and text.startswith("Exit code"):
+            yield f"Exit code: as in {_link(first)}."
+        else:
+            yield _prose(text)
     yield from _options(name, {f: row for f, row in rows.items() if row not in shared}, described)
 
 
+def _link(name: str) -> str:
+    return f"[`{name}`](#{name.replace(' ', '-')})"
+
+
+def _examples(command: click.Command, text: str) -> list[str]:
+    """Return the first example that gives an option a value, and those with new syntax. The others repeat the usage."""
+    options = [one for one in command.params if isinstance(one, click.Option)]
+    valued = {one.opts[0] for one in options if not one.is_flag} - {"--config"}
+    lines = re.split(r"(?<!\\)\n  ", text)[1:]
+    first = next((line for line in lines if valued.intersection(line.split())), None)
+    return [line for line in lines if line == first or not all(map(_NAME.fullmatch, line.split()))]
+
+
 def _options(name: str, rows: dict[str, str], described: dict[str, str]) -> Iterator[str]:
-    """Yield a table of new options, and links for the others. `described` maps a row to its first command."""
+    """Yield a list of new options, and links for the others. `described` maps a row to its first command."""
     flags: dict[str, list[str]] = {}
     for flag, row in rows.items():
         flags.setdefault(described.setdefault(row, name), []).append(flag)
     if new := flags.pop(name, None):
-        yield _table("Option", [rows[flag] for flag in new])
+        yield "\n".join(rows[flag] for flag in new)
     for other, same in flags.items():
-        yield f"As in [`{other}`](#{other.replace(' ', '-')}): `{'`, `'.join(same)}`."
+        yield f"As in {_link(other)}: `{'`, `'.join(same)}`."
 
 
 def _option_rows(command: click.Command) -> dict[str, str]:
-    """Return the table row of each option, by flag."""
+    """Return the list item of each option, by flag."""
     rows = {}
     for option in command.params:
         if isinstance(option, click.Option) and (
             record := option.get_help_record(_context(command))
         ):
-            cells = (f"`{record[0]}`", _prose(record[1]))
-            rows[option.opts[0]] = "| " + " | ".join(c.replace("|", r"\|") for c in cells) + " |"
+            usage = record[0].replace("INTEGER RANGE", "COUNT")
+            rows[option.opts[0]] = f"- `{usage}`: {_prose(record[1])}"
     return rows
 
 
 def _alias_rows(visible: dict[str, click.Command]) -> Iterator[str]:
     names = {command.callback or command.help: name for name, command in visible.items()}
+    yield from (f"| `{former}` | `{current}` |" for former, current in _REPLACED.items())
     for name, command in commands():
-        if command.hidden and (current := names.get(command.callback or command.help)):
+        is_in_alias = " " in name and name.split()[0] not in visible
+        if (
+            command.hidden
+            and not is_in_alias
+            and (current := names.get(command.callback or command.help))
+        ):
             yield f"| `{name}` | `{current}` |"
     for name, command in visible.items():
         options = [one for one in command.params if isinstance(one, click.Option)]
         flags = {one.name: one.opts[0] for one in options if not one.hidden}
         for one in options:
-            if one.hidden and name not in _SERVERS and not name.startswith("minio"):
+            if one.hidden and name != "server":
                 current = flags.get(one.name) or one.opts[0].replace("hours", "duration")
-                yield f"| `{name} {one.opts[0]}` | `{name} {current}` |"
+                yield f"| `{name} {one.opts[0]}` | `{current}` |"
 
 
-def _table(first: str, rows: list[str], second: str = "Description") -> str:
+def _table(first: str, rows: list[str], second: str) -> str:
     return "\n".join([f"| {first} | {second} |", "|---|---|", *rows])
 
 
@@ -162,12 +198,9 @@ def _prose(text: str) -> str:
     return "".join(parts)
 
 
-def _literal(text: str) -> str:
-    """Return a paragraph that click does not wrap as a code block, without an `Examples:` heading."""
-    lines = text.split("\n")[1:]
-    if lines[0].startswith("Example"):
-        lines = [line.removeprefix("  ") for line in lines[1:]]
-    return "\n".join(["```", *lines, "```"])
+def _literal(lines: list[str]) -> Iterator[str]:
+    if lines:
+        yield "\n".join(["```", *lines, "```"])
 
 
 if __name__ == "__main__":

@@ -477,7 +477,6 @@ def _denial_line(row: dict[str, str]) -> str:
     "Run it after a trial of an application, to see which of its requests are invalid or not implemented here. "
     "It covers S3, IAM, STS and MinIO's admin API on all nodes, and needs the permission objstore:ListRejectedRequests.",
     "access rejected",
-    "access rejected --json",
     reads=True,
 )
 async def rejected(client: api.Client, *, is_json: bool) -> None:

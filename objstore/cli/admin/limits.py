@@ -54,13 +54,13 @@ _subject: Final = option_group(
         help="The account of the user or role.  [default: root]",
     ),
 )
-_ABOUT_KINDS: Final = f"KIND is one of {', '.join(_KINDS)}. Name an OIDC user as ISSUER#SUBJECT."
 
 
 @admin_command(
     limit,
     "set",
-    f"Limit the requests or bytes per second of a user or bucket.\n\n{_ABOUT_KINDS} A limit that is not given stays as it is.",
+    f"Limit the requests or bytes per second of a user or bucket.\n\nKIND is one of {', '.join(_KINDS)}. "
+    "Name an OIDC user as ISSUER#SUBJECT. A limit that is not given stays as it is.",
     "limit set user backup --requests 200 --bandwidth 50MiB",
     "limit set bucket photos --requests none",
 )
@@ -98,7 +98,7 @@ async def list_limits(client: api.Client, *, is_json: bool) -> None:
 @admin_command(
     limit,
     "remove",
-    f"Remove both rate limits of a user or bucket.\n\n{_ABOUT_KINDS}",
+    "Remove both rate limits of a user or bucket.\n\n`limit set` describes KIND and NAME.",
     "limit remove user backup",
 )
 @_subject

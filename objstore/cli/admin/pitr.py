@@ -120,7 +120,6 @@ async def list_deleted(client: api.Client, /, *, is_json: bool, **query: str) ->
     "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
-    "pitr list photos  # prints the --at for each deleted key",
     'pitr restore photos --at "10m ago" --dry-run',
     "pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
 )

@@ -99,9 +99,7 @@ async def diff(
     "restore",
     "Restore a bucket, prefix or key to a snapshot. Keys that the snapshot lacks are deleted.\n\n"
     "To get one object back, pass --key. `snapshot list` shows the snapshots. "
-    "The restore checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
-    "It runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
-    "Exit code: 0 every key was restored; 1 otherwise.",
+    "The restore runs like `pitr restore`, with the same checks and exit codes. `pitr status` and `pitr cancel` apply to it.",
     "snapshot restore photos monday --dry-run",
     "snapshot restore photos monday --key 2026/cat.jpg",
 )
@@ -156,6 +154,7 @@ async def delete(client: api.Client, bucket: str, name: str, *, is_json: bool) -
     "--format",
     "form",
     type=click.Choice(["shell", "json", "credential-process"]),
+    metavar="[shell|credential-process]",  # `json` is the former spelling of --json.
     default="shell",
     show_default=True,
     help="`credential-process` is for the setting credential_process of an AWS profile.",

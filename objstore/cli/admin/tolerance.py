@@ -24,20 +24,20 @@ _RAISES_LEVEL: Final = (
     click.Group(),
     "tolerance",
     "Show the losses that the store survives, or choose them.\n\n"
-    "With LOSSES 2, any two nodes, or any two drives of a standalone server, can fail while all requests keep working. "
-    "That needs five of them. The choice applies to the whole store, and existing data is converted in the background. "
-    "It also raises the feature level to 3, after which you cannot roll back to an older release.\n\n"
-    "--survive chooses what the object data of a cluster survives, and so the space that it takes. On four nodes with four "
-    "drives each, a byte takes 1.33 bytes with `node`, 1.5 with `node+drive` and 3 with `two-nodes`. The first two raise the "
-    "feature level to 4. Run the command again after adding nodes to get the best code for them.\n\n"
-    "With --drives 2, any two of six or more drives can fail, also in a cluster of three or four nodes. The catalog gets five "
-    "replicas, and small objects as much parity as large ones. That is the default of a new store. "
-    "It raises the feature level to 5.",
+    "A choice applies to the whole store, and existing data is converted in the background. Choose by what may fail:\n\n"
+    "Two drives: with `--drives 2`, any two of six or more drives can fail, also in a cluster of three or four nodes. The "
+    "catalog gets five replicas, and small objects as much parity as large ones. That is the default of a new store.\n\n"
+    "Two nodes: with LOSSES 2, any two nodes, or any two drives of a standalone server, can fail while all requests keep "
+    "working. That needs five of them.\n\n"
+    "Nodes, for object data only: --survive trades space for protection in a cluster. On four nodes with four drives each, a "
+    "byte takes 1.33 bytes with `node`, 1.5 with `node+drive` and 3 with `two-nodes`. Run the command again after adding nodes "
+    "to get the best code for them.\n\n"
+    "LOSSES 2 raises the feature level to 3, `node` and `node+drive` raise it to 4, and `--drives 2` to 5. Afterwards, you "
+    "cannot roll back to an older release.",
     "tolerance",
     "tolerance --drives 2",
-    "tolerance --survive node+drive --dry-run",
     "tolerance 2 --dry-run",
-    "tolerance 2",
+    "tolerance --survive node+drive --dry-run",
     reads=lambda given: not (given["losses"] or given["survive"] or given["drives"]),
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)

@@ -55,7 +55,6 @@ Examples:
   objstore-node bench --case sdk --size 16KiB,1MiB
   objstore-node bench
   objstore-node bench --data /mnt/disk --case put,get --size 4KiB
-  objstore-node bench --url http://127.0.0.1:9000
   objstore-node bench --url https://s3.example.com --ca-file ca.pem
 
 Reading the results: p50 with one client is the latency of an operation, and requests/s with many clients is the
@@ -97,14 +96,12 @@ _OPTIONS: Final = (
         ["--access-key"],
         envvar=["OBJSTORE_ROOT_ACCESS_KEY", "AWS_ACCESS_KEY_ID"],
         show_envvar=True,
-        metavar="TEXT",
         help="Access key for --url.",
     ),
     click.Option(
         ["--secret-key"],
         envvar=["OBJSTORE_ROOT_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"],
         show_envvar=True,
-        metavar="TEXT",
         help="Secret key for --url. Prefer the environment variable, which other local users cannot read.",
     ),
     click.Option(
@@ -113,7 +110,6 @@ _OPTIONS: Final = (
         default="us-east-1",
         show_default=True,
         show_envvar=True,
-        metavar="TEXT",
         help="Region for request signatures.",
     ),
     click.Option(

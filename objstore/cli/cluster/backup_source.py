@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from objstore import __version__
-from objstore.cli.cluster.connection import Given, call_node
+from objstore.cli.cluster.connection import Given, call_node, node_settings
 from objstore.clock import SystemClock
 from objstore.cluster.control.store import Item
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
@@ -23,7 +23,6 @@ from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
-from objstore.config.sources import load_settings
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.integrity.backup.cluster import ALL_PARTITIONS, Reading
 from objstore.integrity.backup.cluster_control import ControlExport
@@ -56,9 +55,7 @@ _UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade
 
 def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> RemoteCluster:
     """Ask the configured node for the addresses of all nodes, and return a client for them. Raises `StartupError`."""
-    flags = {name: text for name, text in given.items() if text}
-    wanted = ("peer_address", "cluster_secret_file")
-    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted).cluster
+    settings = node_settings(given, environ, config)
     if not settings.peer_address or settings.cluster_secret_file is None:
         raise StartupError(
             "no data directories and no cluster node were specified",

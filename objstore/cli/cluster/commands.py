@@ -16,11 +16,11 @@ from objstore.cli.errors import print_failure, print_startup_error
 from objstore.cli.options import (
     PATH,
     command_group,
-    config_option,
     duration,
     hidden_alias,
     json_option,
-    option_group,
+    peer_options,
+    with_examples,
 )
 from objstore.cli.output import echo, echo_json, echo_response, restrict_output_file, with_store
 from objstore.model.plural import counted
@@ -28,213 +28,19 @@ from objstore.model.startup import StartupError
 
 __all__ = ["cluster", "finalize", "resolve"]
 
-_HELP_OF_GENERATION = """Generate the secret that authenticates the nodes of a cluster.
 
-Run it once, and copy the file to every node. The secret gives full access to the cluster, so only the user that runs the server
-may read the file.
-
-To rotate the secret, append a new one to the file, copy the file to all nodes and restart them one at a time. Then delete the
-old secret from the file, copy the file to all nodes again and restart them again.
-
-\b
-Examples:
-  objstore-node cluster secret > cluster.key
-  objstore-node cluster secret >> cluster.key
-"""
-_HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
-
-The command gets the health report from one node. On the peer port, whose address it takes from the options, the environment or
-the settings file, it needs the cluster secret, and also works while the node is starting. With --url or --profile, it needs
-only keys with the permission objstore:GetCluster.
-
-Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
-policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. The last line says
-whether the cluster survives the loss of any one node, or of any two.
-
-Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, reads or writes fail, or a
-check could not be made; 2 the node cannot be reached.
-
-\b
-Examples:
-  objstore-node cluster status --config /etc/objstore/objstore.toml
-  objstore-node cluster status --url http://10.0.0.1:9000 --strict
-  objstore-node cluster status --peer-address 10.0.0.1:9002 \\
-      --cluster-secret-file cluster.key --json
-"""
-
-_HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and the cluster can tolerate the loss of one node.
-
-Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
-without a witness, never reaches this state. With tolerance 2, it waits until two nodes can be lost.
-
-It does not wait for the repair of objects that were written during an outage, and prints a note if repairs may be left.
-
-Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings are invalid.
-
-\b
-Example:
-  objstore-node cluster wait --timeout 10m
-"""
 _REPAIRS_NOTE = (
     "Note: objects that were written during an outage may still lack full redundancy. "
     "This command does not wait for their repair. The metric objstore_repair_queue_extents of each node shows what is left."
 )
-_HELP_OF_CHECK = """Verify the metadata and the object data on all nodes.
-
-Compares the catalog replicas, reads every shard and verifies its checksum. It names the objects that cannot be read. It changes
-nothing, and can run under load.
-
-Exit code: 0 no damage; 1 damage was found; 2 the check could not run.
-
-\b
-Example:
-  objstore-node cluster check --config /etc/objstore/objstore.toml
-"""
-_HELP_OF_PLAN = """Show each node's share of the data and the progress of the rebalance.
-
-With --add or --drain, show how much data that change would move. Nothing is changed. NODE is an address or an ID from
-`cluster status`. The duration is an estimate.
-
-\b
-Examples:
-  objstore-node cluster plan
-  objstore-node cluster plan --drain 10.0.0.3
-"""
 _CHANGE_EXIT_CODES = (
     "Exit code: 0 done; 2 nothing was changed; 3 the outcome is unknown, so repeat the command."
 )
-_HELP_OF_ADD = f"""Add a node to data placement, and rebalance its share of the data to it.
-
-A cluster's initial nodes store data automatically, but a node that joins later stores none until you add it. Without NODE,
-the command adds all nodes that are waiting or drained.
-
-{_CHANGE_EXIT_CODES}
-
-\b
-Examples:
-  objstore-node cluster plan --add 10.0.0.4
-  objstore-node cluster add 10.0.0.4
-"""
-_HELP_OF_DRAIN = f"""Move all data off a node, while reads and writes continue.
-
-`cluster plan` shows the progress. Afterwards, stop the node and run `cluster remove`. `cluster add` undoes a drain.
-
-{_CHANGE_EXIT_CODES}
-
-\b
-Example:
-  objstore-node cluster drain 10.0.0.3
-"""
-_HELP_OF_REMOVE = f"""Remove a stopped or broken node, and rebuild its data on the others.
-
-The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command fails if the node
-still responds, or if etcd has no quorum. `cluster add` adds a removed node again.
-
-{_CHANGE_EXIT_CODES}
-
-\b
-Example:
-  objstore-node cluster remove 10.0.0.3
-"""
-_HELP_OF_THROTTLE = """Throttle repair, rebuild and rebalance. This is the setting that `job throttle` describes.
-
-The default is 50. 100 is always full speed, and 0 pauses the rebalance. If no peer address is configured, as on a standalone
-server, the command runs `job throttle`.
-
-\b
-Example:
-  objstore-node cluster throttle 10
-"""
-_HELP_OF_PAUSE = """Pause the rebalance after the objects in flight. `cluster resume` continues it.
-
-\b
-Example:
-  objstore-node cluster pause
-"""
-_HELP_OF_RESUME = """Continue a paused rebalance, at the default throttle of 50. If it is not paused, its throttle stays.
-
-\b
-Example:
-  objstore-node cluster resume
-"""
 _Command = Callable[..., int]
-_HELP_OF_BACKUP = """Back up the control store to FILE: buckets, users, keys, settings, drives and rings.
-
-FILE holds no objects. To back up the whole cluster, run `objstore-node backup --to FOLDER` with the same options.
-
-Every node mirrors the control store, so you need FILE only if all mirrors are lost or damaged. Its secrets are encrypted with the
-cluster secret, so keep a copy of that too. Master keys are in plaintext, unless a KMS secret key or Vault protects them.
-
-\b
-Examples:
-  objstore-node cluster control-store save cluster.bak
-  objstore-node cluster control-store save cluster.bak --config /etc/objstore/objstore.toml --json
-"""
-_HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
-
-Stop the node first; DIR is any of its directories. Then start all nodes and run `cluster recover`, which rebuilds etcd from the
-mirror. Changes made after the backup are lost. A mirror that is at least as recent as FILE is not replaced.
-
-To restore a backup from `objstore-node backup`, use `objstore-node restore`.
-
-\b
-Example:
-  objstore-node cluster control-store load cluster.bak /mnt/a
-"""
-_HELP_OF_RECOVER = """Restore service after etcd or the catalog has permanently lost its majority.
-
-Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and list each with --without.
-
-The command prints its plan and what may be missing, and asks before it acts if it runs on a terminal. It rebuilds etcd from the
-newest copy on any node. Each metadata partition without a majority continues from its most advanced surviving replica;
-the lost nodes are then removed, and can return only with new directories. An interrupted recovery can be repeated.
-
-Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.
-
-\b
-Examples:
-  objstore-node cluster recover --config /etc/objstore/objstore.toml
-  objstore-node cluster recover --without 10.0.0.2 --without 10.0.0.3 --dry-run
-"""
-_HELP_OF_RESOLVE = """Resolve conflicts after a rollback of etcd.
-
-If etcd is restored to an older state, the nodes write the lost changes back by themselves. They need a decision only for a
-bucket, IAM record or ring that was changed differently before and after the rollback. Without --keep, the command lists these
-records. If two different buckets have the same name, the one that is not chosen is kept as NAME-conflict-ID.
-
-Exit code: 0 no conflict is left; 1 there are conflicts; 2 nothing was changed; 3 the outcome is unknown, so repeat the command.
-
-\b
-Examples:
-  objstore-node cluster resolve
-  objstore-node cluster resolve --keep mirror
-"""
-_HELP_OF_FINALIZE = """Finish a rolling upgrade: raise the cluster feature level to the highest one that this version supports.
-
-Buckets that are created afterwards are spread over all nodes. Older versions can no longer start, so you cannot roll back
-afterwards. The command fails while a node runs an older version, even if that node is offline. It is safe to repeat.
-
-Exit code: 0 the cluster is at the highest level; 2 nothing was changed; 3 the outcome is unknown.
-
-\b
-Example:
-  objstore-node cluster finalize --config /etc/objstore/objstore.toml
-"""
 
 
 _Node = tuple[Mapping[str, str | None], Mapping[str, str], Path | None]
 """What selects the node to connect to: the options, the environment and the settings file."""
-_node_options: Final = option_group(
-    click.option("--peer-address", metavar="HOST:PORT", help="Peer address of any running node."),
-    click.option(
-        "--cluster-secret-file",
-        type=click.Path(readable=False),
-        metavar="PATH",
-        help="File that contains the cluster secret.",
-    ),
-    config_option,
-    json_option,
-)
 
 
 def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command], _Command]:
@@ -250,9 +56,15 @@ def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command]
                 report = print_failure if changes else print_startup_error
                 return report(error, failure or "Nothing was changed:")
 
-        return _node_options(run)
+        return peer_options(run)
 
     return decorate
+
+
+def _cluster_command(
+    group: click.Group, summary: str, text: str, *examples: str
+) -> Callable[[_Command], click.Command]:
+    return group.command(short_help=summary, help=with_examples(text, examples))
 
 
 def _print_result(result: object, lines: Iterable[str], *, is_json: bool) -> None:
@@ -273,7 +85,17 @@ cluster: Final = command_group(
 )
 
 
-@cluster.command(help=_HELP_OF_GENERATION, short_help="Generate the cluster secret.")
+@_cluster_command(
+    cluster,
+    "Generate the cluster secret.",
+    "Generate the secret that authenticates the nodes of a cluster.\n\n"
+    "Run it once, and copy the file to every node. The secret gives full access to the cluster, so only the user that runs "
+    "the server may read the file.\n\n"
+    "To rotate the secret, append a new one to the file, copy the file to all nodes and restart them one at a time. Then "
+    "delete the old secret from the file, copy the file to all nodes again and restart them again.",
+    "cluster secret > cluster.key",
+    "cluster secret >> cluster.key",
+)
 @json_option
 def secret(*, is_json: bool) -> None:
     from objstore.cluster.peers.secret import new_secret  # noqa: PLC0415 - see the module docstring
@@ -283,7 +105,22 @@ def secret(*, is_json: bool) -> None:
     echo_response({"secret": text}, [text], is_json=is_json)
 
 
-@cluster.command(help=_HELP_OF_STATUS, short_help="Show the nodes and their problems.")
+@_cluster_command(
+    cluster,
+    "Show the nodes and their problems.",
+    "Show the nodes of the cluster and its problems.\n\n"
+    "The command gets the health report from one node. On the peer port, whose address it takes from the options, the "
+    "environment or the settings file, it needs the cluster secret, and also works while the node is starting. With --url or "
+    "--profile, it needs only keys with the permission objstore:GetCluster.\n\n"
+    "Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked "
+    "rebalance, and policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. "
+    "The last line says whether the cluster survives the loss of any one node, or of any two.\n\n"
+    "Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, reads or writes fail, or a "
+    "check could not be made; 2 the node cannot be reached.",
+    "cluster status --config /etc/objstore/objstore.toml",
+    "cluster status --url http://10.0.0.1:9000 --strict",
+    "cluster status --peer-address 10.0.0.1:9002 \\\n      --cluster-secret-file cluster.key --json",
+)
 @click.option(
     "--strict",
     is_flag=True,
@@ -305,7 +142,17 @@ def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: str | None
     return print_status(ask_for_status(*target), is_json=is_json, is_strict=strict)
 
 
-@cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")
+@_cluster_command(
+    cluster,
+    "Wait until the cluster is healthy and balanced.",
+    "Wait until all nodes are ready, the rebalance is finished, and the cluster can tolerate the loss of one node.\n\n"
+    "Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two "
+    "nodes, without a witness, never reaches this state. With tolerance 2, it waits until two nodes can be lost.\n\n"
+    "It does not wait for the repair of objects that were written during an outage, and prints a note if repairs may be left.\n\n"
+    "Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings "
+    "are invalid.",
+    "cluster wait --timeout 10m",
+)
 @click.option(
     "--timeout",
     type=duration(),
@@ -333,7 +180,15 @@ def wait(target: _Node, *, is_json: bool, timeout: float | None) -> int:
     return 1 if reason else 0
 
 
-@cluster.command(help=_HELP_OF_CHECK, short_help="Verify all metadata and data.")
+@_cluster_command(
+    cluster,
+    "Verify all metadata and data.",
+    "Verify the metadata and the object data on all nodes.\n\n"
+    "Compares the catalog replicas, reads every shard and verifies its checksum. It names the objects that cannot be read. It "
+    "changes nothing, and can run under load.\n\n"
+    "Exit code: 0 no damage; 1 damage was found; 2 the check could not run.",
+    "cluster check --config /etc/objstore/objstore.toml",
+)
 @_on_node("objstore-node cluster check could not run:")
 def check(target: _Node, *, is_json: bool) -> int:
     from objstore.cli.cluster.check import check_cluster, print_check  # noqa: PLC0415
@@ -355,7 +210,15 @@ def _change(target: _Node, *, is_json: bool, **request: str | int) -> int:
     return 0
 
 
-@cluster.command(help=_HELP_OF_PLAN, short_help="Show data distribution, or preview a change.")
+@_cluster_command(
+    cluster,
+    "Show data distribution, or preview a change.",
+    "Show each node's share of the data and the progress of the rebalance.\n\n"
+    "With --add or --drain, show how much data that change would move. Nothing is changed. NODE is an address or an ID from "
+    "`cluster status`. The duration is an estimate.",
+    "cluster plan",
+    "cluster plan --drain 10.0.0.3",
+)
 @click.option("--add", default="", metavar="NODE", help="Preview adding this node.")
 @click.option("--drain", default="", metavar="NODE", help="Preview draining this node.")
 @_on_node("No plan was computed:")
@@ -363,21 +226,45 @@ def plan(target: _Node, *, is_json: bool, add: str, drain: str) -> int:
     return _change(target, is_json=is_json, add=add, drain=drain, is_trial=True)
 
 
-@cluster.command(help=_HELP_OF_ADD, short_help="Add a node to data placement.")
+@_cluster_command(
+    cluster,
+    "Add a node to data placement.",
+    "Add a node to data placement, and rebalance its share of the data to it.\n\n"
+    "A cluster's initial nodes store data automatically, but a node that joins later stores none until you add it. Without "
+    "NODE, the command adds all nodes that are waiting or drained.\n\n"
+    f"{_CHANGE_EXIT_CODES}",
+    "cluster plan --add 10.0.0.4",
+    "cluster add 10.0.0.4",
+)
 @click.argument("node", default="all")
 @_on_node(changes=True)
 def add(target: _Node, *, is_json: bool, node: str) -> int:
     return _change(target, is_json=is_json, add=node)
 
 
-@cluster.command(help=_HELP_OF_DRAIN, short_help="Move all data off a node.")
+@_cluster_command(
+    cluster,
+    "Move all data off a node.",
+    "Move all data off a node, while reads and writes continue.\n\n"
+    "`cluster plan` shows the progress. Afterwards, stop the node and run `cluster remove`. `cluster add` undoes a drain.\n\n"
+    f"{_CHANGE_EXIT_CODES}",
+    "cluster drain 10.0.0.3",
+)
 @click.argument("node")
 @_on_node(changes=True)
 def drain(target: _Node, *, is_json: bool, node: str) -> int:
     return _change(target, is_json=is_json, drain=node)
 
 
-@cluster.command(help=_HELP_OF_REMOVE, short_help="Remove a stopped or broken node.")
+@_cluster_command(
+    cluster,
+    "Remove a stopped or broken node.",
+    "Remove a stopped or broken node, and rebuild its data on the others.\n\n"
+    "The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command fails if "
+    "the node still responds, or if etcd has no quorum. `cluster add` adds a removed node again.\n\n"
+    f"{_CHANGE_EXIT_CODES}",
+    "cluster remove 10.0.0.3",
+)
 @click.argument("node")
 @yes_option
 @_on_node(changes=True)
@@ -386,7 +273,10 @@ def remove(target: _Node, *, is_json: bool, node: str) -> int:
     return _change(target, is_json=is_json, drain=node, is_gone=True)
 
 
-@cluster.command(help=_HELP_OF_THROTTLE, short_help="Throttle repair, rebuild and rebalance.")
+@cluster.command(
+    help="The former name of `job throttle`. It uses the peer port if one is configured.",
+    hidden=True,
+)
 @click.argument("percent", metavar="PERCENT", type=click.IntRange(0, 100))
 @_on_node(changes=True)
 def throttle(target: _Node, *, is_json: bool, percent: int) -> int:
@@ -400,13 +290,23 @@ def throttle(target: _Node, *, is_json: bool, percent: int) -> int:
     return int(invoke(jobs.throttle, percent=percent, config=target[2], is_json=is_json))
 
 
-@cluster.command(help=_HELP_OF_PAUSE, short_help="Pause the rebalance.")
+@_cluster_command(
+    cluster,
+    "Pause the rebalance.",
+    "Pause the rebalance after the objects in flight. `cluster resume` continues it.",
+    "cluster pause",
+)
 @_on_node(changes=True)
 def pause(target: _Node, *, is_json: bool) -> int:
     return _change(target, is_json=is_json, pace=0)
 
 
-@cluster.command(help=_HELP_OF_RESUME, short_help="Continue a paused rebalance.")
+@_cluster_command(
+    cluster,
+    "Continue a paused rebalance.",
+    "Continue a paused rebalance, at the default throttle of 50. If it is not paused, its throttle stays.",
+    "cluster resume",
+)
 @_on_node(changes=True)
 def resume(target: _Node, *, is_json: bool) -> int:
     from objstore.cli.cluster.changes import ask_for_change  # noqa: PLC0415
@@ -418,13 +318,22 @@ def resume(target: _Node, *, is_json: bool) -> int:
 
 control_store: Final = command_group(
     "control-store",
-    "Save or load the control store, without objects. For a backup with objects, use `objstore-node backup`.",
+    "Save or load the control store, without objects.",
     "cluster control-store save cluster.bak",
 )
 cluster.add_command(control_store)
 
 
-@control_store.command(help=_HELP_OF_BACKUP, short_help="Save the control store to a file.")
+@_cluster_command(
+    control_store,
+    "Save the control store to a file.",
+    "Back up the control store to FILE: buckets, users, keys, settings, drives and rings.\n\n"
+    "FILE holds no objects. To back up the whole cluster, run `objstore-node backup --to FOLDER` with the same options.\n\n"
+    "Every node mirrors the control store, so you need FILE only if all mirrors are lost or damaged. Its secrets are "
+    "encrypted with the cluster secret, so keep a copy of that too. Master keys are in plaintext, unless a KMS secret key or "
+    "Vault protects them.",
+    "cluster control-store save cluster.bak",
+)
 @click.argument("file", type=PATH)
 @_on_node("No backup was created:")
 def save(target: _Node, *, file: Path, is_json: bool) -> int:
@@ -440,7 +349,15 @@ def save(target: _Node, *, file: Path, is_json: bool) -> int:
     return 0
 
 
-@control_store.command(help=_HELP_OF_RESTORE, short_help="Load a saved control store on a node.")
+@_cluster_command(
+    control_store,
+    "Load a saved control store on a node.",
+    "Restore a node's mirror of the control store from FILE, if no node has one any more.\n\n"
+    "Stop the node first; DIR is any of its directories. Then start all nodes and run `cluster recover`, which rebuilds etcd "
+    "from the mirror. Changes made after the backup are lost. A mirror that is at least as recent as FILE is not replaced.\n\n"
+    "To restore a backup from `objstore-node backup`, use `objstore-node restore`.",
+    "cluster control-store load cluster.bak /mnt/a",
+)
 @json_option
 @click.argument("file", type=PATH)
 @click.argument("directory", metavar="DIR", type=PATH)
@@ -463,8 +380,18 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
     return 0
 
 
-@cluster.command(
-    help=_HELP_OF_RECOVER, short_help="Restore service after losing most nodes or etcd."
+@_cluster_command(
+    cluster,
+    "Restore service after losing most nodes or etcd.",
+    "Restore service after etcd or the catalog has permanently lost its majority.\n\n"
+    "Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and list each with "
+    "--without.\n\n"
+    "The command prints its plan and what may be missing before it acts. It rebuilds etcd from the newest copy on any node. "
+    "Each metadata partition without a majority continues from its most advanced surviving replica; the lost nodes are then "
+    "removed, and can return only with new directories. An interrupted recovery can be repeated.\n\n"
+    "Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.",
+    "cluster recover --config /etc/objstore/objstore.toml",
+    "cluster recover --without 10.0.0.2 --without 10.0.0.3 --dry-run",
 )
 @click.option(
     "--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node (repeatable)."
@@ -487,7 +414,19 @@ def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: 
     return 0 if report.is_complete else 1
 
 
-@cluster.command(help=_HELP_OF_RESOLVE, short_help="Resolve conflicts after a rollback of etcd.")
+@_cluster_command(
+    cluster,
+    "Resolve conflicts after a rollback of etcd.",
+    "Resolve conflicts after a rollback of etcd.\n\n"
+    "If etcd is restored to an older state, the nodes write the lost changes back by themselves. They need a decision only "
+    "for a bucket, IAM record or ring that was changed differently before and after the rollback. Without --keep, the command "
+    "lists these records. If two different buckets have the same name, the one that is not chosen is kept as "
+    "NAME-conflict-ID.\n\n"
+    "Exit code: 0 no conflict is left; 1 there are conflicts; 2 nothing was changed; 3 the outcome is unknown, so repeat the "
+    "command.",
+    "cluster resolve",
+    "cluster resolve --keep mirror",
+)
 @click.option(
     "--keep",
     type=click.Choice(["mirror", "etcd"]),
@@ -523,7 +462,16 @@ def _conflict_lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[
         yield "A ring was affected: restart all nodes, then run `objstore-node cluster check`."
 
 
-@cluster.command(help=_HELP_OF_FINALIZE, short_help="Finish a rolling upgrade (irreversible).")
+@_cluster_command(
+    cluster,
+    "Finish a rolling upgrade (irreversible).",
+    "Finish a rolling upgrade: raise the cluster feature level to the highest one that this version supports.\n\n"
+    "Buckets that are created afterwards are spread over all nodes. Older versions can no longer start, so you cannot roll "
+    "back afterwards. The command fails while a node runs an older version, even if that node is offline. It is safe to "
+    "repeat.\n\n"
+    "Exit code: 0 the cluster is at the highest level; 2 nothing was changed; 3 the outcome is unknown.",
+    "cluster finalize --config /etc/objstore/objstore.toml",
+)
 @yes_option
 @_on_node(changes=True)
 def finalize(target: _Node, *, is_json: bool) -> int:

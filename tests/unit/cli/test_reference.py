@@ -20,7 +20,7 @@ def test_the_reference_page_is_current() -> None:
     assert PAGE.read_text(encoding="utf-8") == cli_page(), "docs/cli.md is stale: run `make docs`"
 
 
-@pytest.mark.parametrize("name", dict(commands(with_aliases=False)))
+@pytest.mark.parametrize("name", [*dict(commands(with_aliases=False)), "minio"])
 def test_help_describes_each_option_and_has_valid_examples(name) -> None:
     command = COMMANDS[name]
     assert [
@@ -39,7 +39,6 @@ def test_help_describes_each_option_and_has_valid_examples(name) -> None:
 @pytest.mark.parametrize(
     ("former", "current"),
     [
-        ("cluster pace", "cluster throttle"),
         ("cluster stop", "cluster pause"),
         ("access refused", "access denied"),
         ("explain", "locate"),
@@ -51,3 +50,19 @@ def test_a_former_name_is_a_hidden_alias(former, current) -> None:
     listing = CliRunner().invoke(cli, [*group, "--help"]).output.partition("Options:")[2]
     assert f"\n  {current.split()[-1]} " in listing
     assert f"\n  {name} " not in listing
+
+
+@pytest.mark.parametrize("name", [name for name, one in COMMANDS.items() if one.hidden])
+def test_a_hidden_command_is_listed_only_in_the_reference(name) -> None:
+    *group, word = name.split()
+    assert CliRunner().invoke(cli, [*group, word, "--help"]).exit_code == 0
+    listing = CliRunner().invoke(cli, [*group, "--help"]).output.partition("Options:")[2]
+    assert f"\n  {word} " not in listing
+    if not (group and COMMANDS[group[0]].hidden):
+        former = PAGE.read_text(encoding="utf-8").partition("## Former names")[2]
+        assert former.count(f"`{name}`") == 1
+
+
+def test_the_help_leads_from_minio_to_server() -> None:
+    assert "Migrate from MinIO:\n  server " in CliRunner().invoke(cli, ["--help"]).output
+    assert COMMANDS["minio server"] is COMMANDS["server"]

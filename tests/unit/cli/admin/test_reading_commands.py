@@ -57,7 +57,6 @@ OTHER_READING = ["check {dirs}", "backup --to {to} {dirs}", "healthcheck --timeo
 NOT_READING = {
     "serve",
     "server",
-    "minio server",
     "restore",
     "cleanup-minio",
     "review-minio",

@@ -275,7 +275,8 @@ def test_snapshot_commands(offline, tmp_path) -> None:
     assert "2 snapshots, 10 B retained" in run("list box")
     assert "keeps what was replaced" in run("restore box 'one +@='")
     assert run("diff box 'one +@='") == ""
-    assert json.loads(run(f"credentials box {second} --json"))["snapshot_id"] == second
+    for option in ("--json", "--format json"):
+        assert json.loads(run(f"credentials box {second} {option}"))["snapshot_id"] == second
     assert json.loads(run(f"credentials box {second} --format credential-process"))["Version"] == 1
     run(f"delete box {second}")
     result = offline(f"snapshot delete box {second}", data)
