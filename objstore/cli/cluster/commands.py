@@ -63,7 +63,7 @@ def _on_node(failure: str = "", *, changes: bool = False) -> Callable[[_Command]
 
 def _cluster_command(
     group: click.Group, summary: str, text: str, *examples: str
-) -> Callable[[_Command], click.Command]:
+) -> Callable[[Callable[..., int | None]], click.Command]:
     return group.command(short_help=summary, help=with_examples(text, examples))
 
 
