@@ -242,6 +242,7 @@ conformance-sdks: setup ## Run the suites of MinIO's SDKs, pyarrow and s3fs with
 docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.settings
 	$(BIN)/python -m tools.pages.limits
+	$(BIN)/python -m tools.pages.redundancy
 	$(BIN)/python -m tools.pages.operations
 	$(BIN)/python -m tools.pages.minio_sdks
 	$(BIN)/python -m tools.pages.cli

@@ -10,6 +10,7 @@ from tests.kit.error_classes import error_leaves
 from tools.pages.limits import kept_part, limits_page
 from tools.pages.minio_sdks import minio_sdks_page
 from tools.pages.operations import operations_page
+from tools.pages.redundancy import redundancy_page
 from tools.pages.settings import settings_page
 
 
@@ -43,6 +44,11 @@ def test_limits_page_is_what_the_constants_say(root) -> None:
     assert "| `PART_BYTES_MIN` | 5 MiB |" in page
     assert "| `CLOCK_SKEW_MS_MAX` | 15 minutes |" in page
     assert "| `PARTS_MAX` | 10,000 |" in page
+
+
+def test_table_of_survived_failures_is_current(root) -> None:
+    page = (root / "docs" / "redundancy.md").read_text(encoding="utf-8")
+    assert page == redundancy_page(page)
 
 
 def test_operations_page_is_current(root) -> None:

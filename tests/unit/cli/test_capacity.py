@@ -128,18 +128,18 @@ def test_each_choice_is_what_a_store_reports(layout, tmp_path):
     "nodes", [1, 4, pytest.param(3, marks=EXTENDED), pytest.param(5, marks=EXTENDED)]
 )
 def test_the_manual_has_the_same_figures(nodes):
-    page = (Path(__file__).parents[3] / "docs" / "sizing.md").read_text()
-    rows = re.findall(rf"(?m)^\| {nodes} × (\d+) \| (.*) \|$", page)  # noqa: RUF001 - as in the manual
-    assert rows
-    for drives, row in rows:
-        output = run(f"--nodes {nodes} --drives {drives} --drive-size 8TB --json").output
-        choices = json.loads(output)["choices"]
-        default = next(one for one in choices if one["is_default"])
-        figures = [*default["protection"].values(), default["bytes_per_byte"]]
-        assert row == " | ".join(f"{figure:.3g}" for figure in figures)
-        for one in choices[:3] if nodes > 1 and drives == "4" else ():
-            scheme = one["scheme"].replace("1+2", "3 copies")
-            assert f"| {one['capacity']['usable_bytes'] / 1e12:.3g} TB ({scheme}) |" in page
+    page = (Path(__file__).parents[3] / "docs" / "redundancy.md").read_text()
+    choices = json.loads(run(f"--nodes {nodes} --drives 4 --drive-size 8TB --json").output)
+    for one in choices["choices"]:
+        scheme = (one["scheme"] or "").replace("1+2", "3 copies")
+        if one["is_default"]:
+            outage, loss = (one["protection"][f"drives_without_{x}"] for x in ("outage", "loss"))
+            assert re.search(rf"(?m)^\| {nodes} \| 4 \| {outage} drive.* \| {loss} drive", page)
+        if one["data"]:
+            (row,) = re.findall(rf"(?m)^\| `{re.escape(one['data'])}`: .*", page)
+            cell = row.split(" | ")[nodes - 2]
+            assert cell.startswith("**") == one["is_default"]
+            assert cell.strip("*") in {scheme, f"{scheme} ({one['bytes_per_byte']:.3g})"}
 
 
 def test_the_text_says_what_is_not_survived():
