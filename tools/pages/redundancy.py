@@ -1,6 +1,6 @@
-"""Renders the table of survived failures in docs/redundancy.md from the capacity planner; `make docs` writes it, and a test checks it.
+"""Renders the table of survived failures in docs/redundancy.md from the capacity planner.
 
-The rest of the page is maintained by hand and copied unchanged.
+`make docs` writes it, and a test checks it. The rest of the page is maintained by hand and copied unchanged.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from objstore.membership.health.loss_limits import Voters, serving_limit
 from objstore.membership.health.planner import PlannedNode, plan_capacity
 from objstore.model.errors import InvariantError, check
 from objstore.model.plural import counted
-from objstore.replication.quorums import Place, Quorum
+from objstore.replication.quorums import Kind, Place, Quorum
 
 __all__ = ["redundancy_page"]
 
@@ -45,9 +45,13 @@ def _row(nodes: int, drives: int) -> str:
         # The metadata ring spreads the replicas of each partition evenly over the nodes.
         replicas = tuple(Place(str(n), str(n % nodes)) for n in range(protection.catalog_replicas))
         catalog = Voters("catalog", len(replicas), replicas, replicas)
-        for kind, limit in (("node", data.nodes), ("drive_after_node", data.drives_after_node)):
-            serving.append(min(limit.count, serving_limit(catalog, kind)))
-            kept.append(min(limit.count, Quorum(replicas, 1).limit(kind)))
+        limits: dict[Kind, int] = {
+            "node": data.nodes.count,
+            "drive_after_node": data.drives_after_node.count,
+        }
+        for kind, limit in limits.items():
+            serving.append(min(limit, serving_limit(catalog, kind)))
+            kept.append(min(limit, Quorum(replicas, 1).limit(kind)))
     costs = (
         protection.small_bytes_per_byte,
         protection.medium_bytes_per_byte,
