@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import json
 import os
 import re
 import shutil
@@ -16,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -55,6 +57,24 @@ def git(root: Path, *arguments: str) -> str:
 def first_match(path: Path, pattern: str) -> str:
     found = re.search(pattern, path.read_text(encoding="utf-8"))
     return found[1] if found else "nothing"
+
+
+def public_names(root: Path) -> tuple[str, str]:
+    """Return the project's URL, which may be empty, and the name of its image."""
+    settings = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    url = settings["project"].get("urls", {}).get("Repository", "")
+    return url, settings["tool"]["objstore"]["image"]
+
+
+def write_names(chart: Path, url: str, image: str) -> None:
+    """Put the public names into a copy of the chart. That of the checkout keeps the image that `make image` builds."""
+    values = chart / "values.yaml"
+    text = values.read_text(encoding="utf-8")
+    text = text.replace("  repository: objstore\n", f"  repository: {image}\n")
+    values.write_text(text, encoding="utf-8")
+    if url:
+        with (chart / "Chart.yaml").open("a", encoding="utf-8") as file:
+            file.write(f"home: {json.dumps(url)}\n")
 
 
 def source_problems(root: Path, version: str) -> Iterator[str]:
@@ -128,6 +148,7 @@ class Release:
         self.version, self.engine, self.has_registry = version, engine, has_registry
         self.work, self.output = work, output
         self.commit = git(ROOT, "rev-parse", "HEAD")
+        self.url, self.image_name = public_names(ROOT)
         self.name = f"objstore-{version}"
         self.source = work / self.name
         self.wheel = output / f"{self.name}-py3-none-any.whl"
@@ -166,8 +187,9 @@ class Release:
 
     def image(self) -> None:
         """Building the container image, and serving with it."""
-        tag = f"objstore:{self.version}"
-        self._build_with_engine("image", containers.RELEASE, "--tag", tag)
+        tag = f"{self.image_name}:{self.version}"
+        labels = [f"--label=org.opencontainers.image.source={self.url}"] if self.url else []
+        self._build_with_engine("image", containers.RELEASE, "--tag", tag, *labels)
         inspect = [self.engine, "image", "inspect", "--format={{.Architecture}}", tag]
         architecture = subprocess.check_output(inspect, text=True).strip()
         # Not compressed, because Debian 12's Podman fails to load it with gzip.
@@ -186,6 +208,7 @@ class Release:
     def chart(self) -> None:
         """Packaging the Helm chart."""
         chart = self.source / "deploy/helm/objstore"
+        write_names(chart, self.url, self.image_name)
         run(needs.program("helm"), "package", chart, "--destination", self.output)
 
     def dependency_list(self) -> None:
@@ -210,16 +233,18 @@ def release(engine: str | None, *, has_registry: bool) -> None:
     engine = engine or ("docker" if has_registry and not shutil.which("podman") else "podman")
     version = first_match(ROOT / "objstore/__init__.py", VERSION)
     print(f"release: checking the checkout and the prerequisites for {version}", flush=True)
-    problems = [*source_problems(ROOT, version), *record.problems(ROOT)]
+    full_run = record.read(ROOT)
+    problems = [*source_problems(ROOT, version), *record.problems(ROOT, full_run)]
     if problems := problems or [*machine_problems(engine, has_registry=has_registry)]:
         raise SetupError("cannot start:" + "".join(f"\n  - {problem}" for problem in problems))
     directory = ROOT / "dist" / version
     with tempfile.TemporaryDirectory() as work, published(directory) as output:
         steps = Release(version, engine, Path(work), output, has_registry=has_registry)
         steps.build()
+        record.save(full_run, output / f"{steps.name}-full-run.json")
     for path in sorted(directory.iterdir()):
         print(f"{path.stat().st_size:>13,}  {path.relative_to(ROOT)}")
-    print(record.report(record.read(ROOT)["parts"]))
+    print(record.report(full_run["parts"]))
     print(f"release: {version} is built from commit {steps.commit}")
 
 

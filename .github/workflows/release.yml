@@ -1,9 +1,12 @@
-# Builds the files of a release from its tag, and keeps them as artifacts of the run. It publishes nothing: see docs/releases.md.
+# Builds the files of a release from its tag, and keeps them as artifacts of the run. It publishes nothing: see docs/publishing.md.
 name: release
 
 on:
-  push:
-    tags: ["v*"]
+  workflow_dispatch:
+    inputs:
+      record:
+        description: The text of results/full-run.json, which `make test-all` wrote for this source
+        required: true
 
 permissions:
   contents: read
@@ -27,6 +30,8 @@ jobs:
       - uses: azure/setup-helm@v5
       - run: make audit
       - run: make release ARGS=--engine=docker
+        env:
+          FULL_RUN_RECORD: ${{ inputs.record }}
       - uses: actions/upload-artifact@v6
         with:
           name: release-${{ matrix.runner }}

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from tests.needs import OPTIONAL_IN_CI, ROOT
 from tools.full_run import record
-from tools.full_run.checkout import RECORD, Checkout, CheckoutError
+from tools.full_run.checkout import Checkout, CheckoutError
 from tools.full_run.journal import EXPLAINED, FAILED, Journal, Result
 from tools.full_run.parts import Commands, Tier, all_parts
 
@@ -80,13 +80,18 @@ def main(
             print(f"test-all: stopped: {str(error) or 'interrupted'}", file=sys.stderr)
             return 2
     states = {
-        one.name: record.summarize(journal, one.steps(journal), args.without) for one in parts
+        one.name: record.summarize(journal, one.steps(journal), args.without) | {"unit": one.unit}
+        for one in parts
     }
     print(f"test-all: results for commit {journal.checkout.commit[:8]}, from {journal.path}")
     print(record.report(states))
     if not args.status and all(state["is_complete"] for state in states.values()):
         record.write(journal.checkout, states)
-        print(f"test-all: complete. Commit {RECORD} for `make release`.")
+        print(f"test-all: complete. `make release` reads the record {record.PATH}.")
+    elif not args.status and any(FAILED in state["counts"] for state in states.values()):
+        (root / record.PATH).unlink(
+            missing_ok=True
+        )  # A test that it lists as skipped may have failed.
     return int(not all(states[name]["is_complete"] for name in args.only))
 
 

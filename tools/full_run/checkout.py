@@ -1,7 +1,7 @@
 """The identity of the tested files.
 
 *Local files* affect only the tests that use them: the documentation, the test modules and the benchmarks. *Source* is every other
-tracked file except the record of the full run, so a new kind of file counts as source. Digests cover names, modes and contents,
+tracked file, so a new kind of file counts as source. Digests cover names, modes and contents,
 and thus survive a rebase.
 """
 
@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
-RECORD = "tests/full_run.json"
 LOCAL = re.compile(r"docs/.*|.*\.md|benchmarks/.*|tests/(.*/)?test_\w+\.py")
 PAGE_READERS = {"documented_cluster": "cluster.md", "tests.conformance.page": "conformance.md"}
 """Modules that read a page for the tests that import them."""
@@ -50,7 +49,7 @@ class Checkout:
         rows = git(root, "ls-tree", "-rz", commit).split("\0")
         files = {row.partition("\t")[2]: row for row in rows}
         local = {path: row for path, row in files.items() if LOCAL.fullmatch(path)}
-        source = digest(row for path, row in files.items() if path not in local and path != RECORD)
+        source = digest(row for path, row in files.items() if path not in local)
         return cls(root, commit, source, local)
 
     @property
@@ -78,7 +77,7 @@ class Checkout:
 
     def verify(self) -> None:
         """Raise `CheckoutError` unless the working tree has exactly these files."""
-        status = git(self.root, "status", "--porcelain", "-unormal", "--", ".", f":!{RECORD}")
+        status = git(self.root, "status", "--porcelain", "-unormal")
         if status:
             first = status.splitlines()[0].strip()
             raise CheckoutError(f"the tree has uncommitted changes, such as `{first}`")

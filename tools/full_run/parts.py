@@ -42,6 +42,7 @@ class Tier:
     markers: str
     options: list[str]
     variables: dict[str, str] = field(default_factory=dict)
+    unit: str = "tests"
 
     def steps(self, journal: Journal) -> list[Step]:
         return journal.plan(self.name) or [Step(self.name, "the collection of the tests")]
@@ -66,6 +67,8 @@ class Commands:
     commands: dict[str, list[str]]
     is_suite: bool = True
     """Another project's suite needs `--suites`, and uses no local file."""
+    unit: str = "commands"
+    """What the counts in the record refer to."""
 
     def steps(self, journal: Journal) -> list[Step]:
         inputs = "" if self.is_suite else journal.checkout.local
@@ -100,7 +103,11 @@ def all_parts(suites: Path) -> list[Tier | Commands]:
         tier("system", SYSTEM_TIER),
         tier("extended", "extended"),
         Commands(
-            "s3-tests", {one: runner("run_s3_tests", clone, "--slice", one) for one in slices}
+            "s3-tests",
+            {one: runner("run_s3_tests", clone, "--slice", one) for one in slices},
+            unit="slices",
         ),
-        Commands("sdks", {name: runner("sdks", suites, name) for name in all_suites()}),
+        Commands(
+            "sdks", {name: runner("sdks", suites, name) for name in all_suites()}, unit="suites"
+        ),
     ]

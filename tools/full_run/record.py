@@ -1,16 +1,21 @@
-"""The summary of a full run. That of a complete run is committed, so that `make release` can check it on any machine."""
+"""The summary of a full run. That of a complete run is its *record*, which `make release` checks and adds to the release files."""
 
 from __future__ import annotations
 
 import json
+import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from tests import needs
-from tools.full_run.checkout import RECORD, Checkout
+from tools.full_run.checkout import Checkout
 from tools.full_run.journal import EXPLAINED, FAILED, PASSED, PENDING, SKIPPED, Journal, Step
+
+PATH = "results/full-run.json"
+VARIABLE = "FULL_RUN_RECORD"
+"""Holds the text of the record in the hosted workflow, which cannot be given a file."""
 
 
 def summarize(journal: Journal, steps: Sequence[Step], without: Sequence[str]) -> dict[str, Any]:
@@ -41,27 +46,38 @@ def report(parts: dict[str, Any]) -> str:
         state = "complete" if part["is_complete"] else "INCOMPLETE"
         counts = ", ".join(f"{count} {outcome}" for outcome, count in part["counts"].items())
         commits = " ".join(commit[:8] for commit in part["commits"])
-        lines.append(f"{name:<10}{state:<12}{counts}{commits and ' on '}{commits}")
+        lines.append(f"{name:<10}{state:<12}{part['unit']}: {counts}{commits and ' on '}{commits}")
         lines += [f"    {note}" for note in part["notes"]]
     return "\n".join(lines)
 
 
 def write(checkout: Checkout, parts: dict[str, Any]) -> None:
     record = {"source": checkout.source, "local": checkout.local, "parts": parts}
-    (checkout.root / RECORD).write_text(json.dumps(record, indent=2) + "\n", encoding="utf-8")
+    save(record, checkout.root / PATH)
+
+
+def save(record: dict[str, Any], path: Path) -> None:
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(json.dumps(record, indent=2) + "\n", encoding="utf-8")
 
 
 def read(root: Path) -> dict[str, Any]:
-    return json.loads((root / RECORD).read_bytes()) if (root / RECORD).exists() else {}
+    """Return the record, or nothing if it is missing, damaged or not that of a complete run."""
+    try:
+        record = json.loads(os.environ.get(VARIABLE) or (root / PATH).read_bytes())
+        states = {part["is_complete"] for part in record["parts"].values()}
+    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+        return {}
+    return record if states == {True} else {}
 
 
-def problems(root: Path) -> Iterator[str]:
+def problems(root: Path, record: dict[str, Any]) -> Iterator[str]:
     """Yield the reason why the record does not cover the last commit, if there is one."""
-    record, checkout = read(root), Checkout.read(root)
-    remedy = f"run `make test-all`, and commit {RECORD}"
+    checkout, remedy = Checkout.read(root), "run `make test-all`"
     if not record:
-        yield f"no full test run is recorded: {remedy}"
-    elif record["source"] != checkout.source:
+        place = VARIABLE if os.environ.get(VARIABLE) else PATH
+        yield f"no full test run is recorded in {place}: {remedy}, or copy its record there"
+    elif record.get("source") != checkout.source:
         yield f"the recorded test run is of other source code: {remedy}"
-    elif record["local"] != checkout.local:
+    elif record.get("local") != checkout.local:
         yield f"a page, test or benchmark changed, so the tests that use it must run again: {remedy}"

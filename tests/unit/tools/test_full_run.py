@@ -52,7 +52,7 @@ class Project:
         return code, "".join(trace.read_text().split())
 
     def refusal(self):
-        return "".join(record.problems(self.root))
+        return "".join(record.problems(self.root, record.read(self.root)))
 
 
 @pytest.fixture
@@ -62,6 +62,7 @@ def project(tmp_path, monkeypatch):
         monkeypatch.delenv(name)  # In a Git hook, they name the real repository.
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.delenv(record.VARIABLE, raising=False)
     project = Project(tmp_path)
     project.shell("mkdir tests docs results; touch pytest.ini docs/guide.md dev.lock; git init -q")
     (tmp_path / ".gitignore").write_text("results/\n__pycache__/\n")
@@ -77,7 +78,6 @@ def test_killed_run_resumes_and_a_changed_page_repeats_only_its_readers(project)
     assert project.run(ACTION="os.kill(os.getpid(), 9)") == (1, "ab")
     assert "no full test run" in project.refusal()
     assert project.run(PYTEST_ADDOPTS="-k test_a") == (0, "bc")
-    project.shell(COMMIT)
     assert (project.run(), project.refusal()) == ((0, ""), "")
     project.shell(f"echo 7 > docs/guide.md; {COMMIT}")
     assert "must run again" in project.refusal()
@@ -112,6 +112,34 @@ def test_skips_and_failures_need_a_recorded_decision(project):
     part = record.read(project.root)["parts"]["fast"]
     assert part["counts"] == {"passed": 2, "skipped": 1}
     assert "FAILED EARLIER: tests/test_one.py::test_a: full disk" in part["notes"]
+    assert project.run(ACTION="assert False") == (1, "b")
+    assert "no full test run" in project.refusal()
+
+
+def test_journal_resumes_in_another_clone_and_gives_it_the_record(project, tmp_path_factory):
+    journal = f"--journal={tmp_path_factory.mktemp('journal')}"
+    project.parts = [Commands(name, {name: ["true"]}) for name in ("first", "second")]
+    assert project.run(journal, "--only=first")[0] == 0
+    assert "no full test run" in project.refusal()
+    for options in (["--only=second"], ["--minutes=0"]):
+        clone = Project(tmp_path_factory.mktemp("clone"))
+        clone.shell(f"git clone -q '{project.root}' .")
+        assert main(["--suites=.", journal, *options], clone.root, lambda _: project.parts) == 0
+        assert clone.refusal() == ""
+
+
+def test_record_from_elsewhere_must_be_complete_and_of_this_source(project, monkeypatch):
+    project.use_commands(a="true")
+    assert project.run() == (0, "a")
+    text = (project.root / record.PATH).read_text()
+    (project.root / record.PATH).unlink()
+    for bad in ("", text[:50], "[]", '{"parts": {}}', text.replace("true", "false")):
+        monkeypatch.setenv(record.VARIABLE, bad)
+        assert "no full test run" in project.refusal()
+    monkeypatch.setenv(record.VARIABLE, text)
+    assert project.refusal() == ""
+    project.shell(f"echo >> dev.lock; {COMMIT}")
+    assert "other source code" in project.refusal()
 
 
 def test_skipped_module_leaves_its_part_incomplete(project):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 
 import pytest
+import yaml
 
 from tests.needs import ROOT, require
 
@@ -58,6 +60,18 @@ def test_version_patterns_match_the_files_of_this_checkout(release):
     assert release.first_match(ROOT / "objstore/__init__.py", release.VERSION) == __version__
     for path, pattern in release.VERSION_COPIES:
         assert release.first_match(ROOT / path, pattern) in {__version__, "Unreleased"}
+
+
+def test_chart_gets_the_public_names(release, tmp_path):
+    url, image = "https://example.com/objstore", "example.com/team/objstore"
+    (tmp_path / "pyproject.toml").write_text(
+        f'[project.urls]\nRepository = "{url}"\n[tool.objstore]\nimage = "{image}"\n'
+    )
+    chart = shutil.copytree(ROOT / "deploy/helm/objstore", tmp_path / "chart")
+    release.write_names(chart, *release.public_names(tmp_path))
+    assert yaml.safe_load((chart / "Chart.yaml").read_text())["home"] == url
+    assert yaml.safe_load((chart / "values.yaml").read_text())["image"]["repository"] == image
+    assert release.public_names(ROOT)[1]
 
 
 def test_directory_appears_with_checksums_only_after_the_last_step(release, tmp_path):
