@@ -14,8 +14,10 @@ import pytest
 
 from objstore import __version__
 from objstore.cli.healthcheck import ask_readiness
+from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until
+from tests.needs import program, require
 
 pytestmark = pytest.mark.system
 
@@ -66,3 +68,29 @@ def test_the_examples_work(tmp_path):
         assert "hello.txt" in found
     (checkout / "test_report.py").write_text(EXAMPLES["pytest"], encoding="utf-8")
     assert "1 passed" in subprocess.check_output(["pytest", "test_report.py"], **place)
+
+
+def test_the_steps_to_replace_minio_work(tmp_path):
+    require("minio")
+    with MinioServer(Path(program("minio")).parent, tmp_path) as minio:
+        minio.client().create_bucket(Bucket="photos")
+        minio.client().put_object(Bucket="photos", Key="kept", Body=b"hello")
+        minio.stop()
+        keys = iter((minio.access_key, minio.secret_key))
+        script = re.sub(r"\.\.\.", lambda _: next(keys), EXAMPLES["minio"])
+        *first, last = script.replace("/mnt/minio", str(minio.drives[0])).splitlines()
+        command = ["bash", "-euc", "\n".join([*first, f"exec env {last}"])]
+        environment = {k: v for k, v in minio.environment.items() if "MINIO_ROOT" not in k}
+        environment["MINIO_ADDRESS"] = minio.endpoint_url.removeprefix("http://")
+        with subprocess.Popen(command, cwd=ROOT, env=environment) as server:
+            try:
+                wait_until(
+                    lambda: server.poll() or ask_readiness(minio.endpoint_url, timeout_s=5)[0],
+                    "the import",
+                    timeout_s=300,
+                )
+                assert server.poll() is None
+                found = minio.client().get_object(Bucket="photos", Key="kept")
+                assert found["Body"].read() == b"hello"
+            finally:
+                server.terminate()
