@@ -1,4 +1,4 @@
-"""The summary of a full run. That of a complete run is its *record*, which `make release` checks and adds to the release files."""
+"""The summary of a full run. That of a complete run is its *record*, which `make release` checks and ships."""
 
 from __future__ import annotations
 
