@@ -27,7 +27,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 .PHONY: test-changed test-all test-all-status arm64 test-arm64 test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
@@ -203,9 +203,6 @@ smoke: build ## Install and test the wheel on the oldest and newest Python (PYTH
 bench: setup ## Run the end-to-end benchmarks and write to results/ (ARGS="--rounds 3")
 	$(BIN)/python benchmarks/e2e_bench.py $(ARGS)
 	$(BIN)/python benchmarks/replicas_bench.py
-
-bench-scale: setup ## Measure how one large request delays others, at 1x and 10x size (ARGS="--case complete")
-	PYTHONPATH=. $(BIN)/python benchmarks/scale_bench.py $(ARGS)
 
 bench-large: setup ## Measure healing, housekeeping and backups at millions of objects (ARGS="--soak-minutes 60")
 	$(BIN)/python -m benchmarks.large_bench $(ARGS)

@@ -24,7 +24,6 @@ from time import perf_counter
 from typing import Any
 from urllib.parse import urlsplit
 
-from benchmarks.listing_bench import fill, place_of
 from benchmarks.sdk_load import ACCESS_KEY, SECRET_KEY
 from benchmarks.sdk_servers import Shape, cpu_s, isolate_network, start_objstore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
@@ -35,16 +34,18 @@ from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawAnswer, RawCall, RawClient
+from tests.kit.catalogues.commands import CommandKit
 
 BUCKET = "keys"
 SELECTOR = "x-tigris-snapshot-version"
 SNAPSHOTS = 100
 ROUNDS = 20
 WRITERS = 16
+FILL_BATCH = 500
 
 
 def key_of(number: int) -> str:
-    return place_of(BUCKET, number).decode()
+    return f"year=2026/part-{number:09}"
 
 
 def send(client: RawClient, method: str, key: str = "", **more: Any) -> RawAnswer:
@@ -82,7 +83,10 @@ def filled_server(count: int, *, syncs: bool) -> Iterator[S3Server]:
         async with store, SqliteControlStore(data / CONTROL_FILE_NAME, on_fatal=print) as control:
             catalog = SqlCatalog([store])
             record = await BucketRegistry(control, catalog, Ids(os.urandom)).find(BUCKET)
-            await fill(catalog, record, BUCKET, count)
+            kit = CommandKit(record.bucket_id, at=record.created + 1)
+            for first in range(0, count, FILL_BATCH):
+                keys = (key_of(n).encode() for n in range(first, min(count, first + FILL_BATCH)))
+                await asyncio.gather(*(catalog.submit(record, key, kit.put(key)) for key in keys))
 
     with S3Server(buckets=[BUCKET], syncs=syncs) as server:
         server.stop()
