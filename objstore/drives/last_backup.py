@@ -5,10 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
-from queue import Empty, SimpleQueue
-from threading import Thread
 from typing import Annotated, Final
 
 import msgspec
@@ -16,11 +14,10 @@ import msgspec
 from objstore.model.instant import Instant
 from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME
 from objstore.storage.publish import replace_file
+from objstore.survey import attempt, responding, survey
 
 __all__ = ["decode_time", "encode_time", "read_last_backup", "write_last_backup"]
 
-_FIRST_WRITE_S: Final = 60.0
-_OTHER_WRITES_S: Final = 10.0
 _YEAR_9999_MS: Final = 253_370_764_800_000
 
 
@@ -41,28 +38,24 @@ def decode_time(content: bytes) -> Instant:
 
 
 def write_last_backup(directories: Sequence[Path], finished: Instant) -> None:
-    """Write to all directories at once, because one may hang. Raises `OSError` if none takes the file."""
-    results, errors = SimpleQueue[OSError | None](), list[OSError | None]()
+    """Write to every directory that does not hang. Raises `OSError` if none takes the file."""
+    survey(responding(directories), needed=1)  # The backup has only tested reads.
+    errors = []
     for directory in directories:
-        Thread(target=_write, args=(directory, finished, results), daemon=True).start()
-    with suppress(Empty):
-        for _ in directories:
-            timeout_s = _OTHER_WRITES_S if None in errors else _FIRST_WRITE_S
-            errors.append(results.get(timeout=timeout_s))
-    if None not in errors:
-        raise next(filter(None, errors), TimeoutError("the data directories do not respond"))
+        try:
+            attempt(directory, partial(_write, directory, finished))
+        except OSError as error:
+            errors.append(error)
+    if len(errors) == len(directories):
+        raise errors[0]
 
 
-def _write(directory: Path, finished: Instant, results: SimpleQueue[OSError | None]) -> None:
+def _write(directory: Path, finished: Instant) -> None:
     """The file belongs to the server's user even if root writes it."""
-    try:
-        owner = (directory / IDENTITY_NAME).stat().st_uid
-        replace_file(directory / LAST_BACKUP_NAME, encode_time(finished))
-        if os.geteuid() == 0:
-            os.lchown(directory / LAST_BACKUP_NAME, owner, -1)
-        results.put(None)
-    except OSError as error:
-        results.put(error)
+    owner = (directory / IDENTITY_NAME).stat().st_uid
+    replace_file(directory / LAST_BACKUP_NAME, encode_time(finished))
+    if os.geteuid() == 0:
+        os.lchown(directory / LAST_BACKUP_NAME, owner, -1)
 
 
 def read_last_backup(directory: Path) -> Instant:

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from objstore import survey
 from objstore.drives import last_backup
 from objstore.drives.last_backup import decode_time, encode_time
 from objstore.membership.health.backups import BackupStatus
@@ -76,13 +77,14 @@ def test_only_a_recent_and_complete_backup_counts(tmp_path):
         assert not is_overdue(server)
 
 
-def test_a_hung_drive_does_not_keep_the_record_from_the_others(tmp_path, monkeypatch):
+def test_a_hung_drive_does_not_keep_the_record_from_the_others(tmp_path, monkeypatch, set_timeouts):
     release, write = threading.Event(), last_backup.replace_file
     hung, healthy = directories = [tmp_path / "a", tmp_path / "b"]
     for directory in directories:
         directory.mkdir()
         (directory / IDENTITY_NAME).touch()
-    monkeypatch.setattr(last_backup, "_OTHER_WRITES_S", 0.01)
+    set_timeouts(survey_s=0.05)
+    monkeypatch.setattr(survey, "await_filesystem", lambda at: at != hung or release.wait())
     monkeypatch.setattr(
         last_backup,
         "replace_file",

@@ -31,7 +31,6 @@ ALLOWED = {
         "server/http/protocol",
     ],
     "a thread that passes each error to a caller": [
-        "drives/last_backup",
         "metadata/replicas/read_thread",
         "threads",
     ],
