@@ -50,7 +50,7 @@ class AccessRecorder:
         catalog: Catalog,
         clock: Clock,
     ) -> None:
-        self._buffer = buffer
+        self.buffer = buffer
         self._targets = targets
         self._registry = registry
         self._catalog = catalog
@@ -104,7 +104,7 @@ class AccessRecorder:
     async def _add(self, bucket: BucketRecord, *records: AccessRecord) -> None:
         if (logging := await self._targets.saved(bucket)) is not None:
             for record in records:
-                self._buffer.add(bucket, logging, record.at, format_record(bucket, record))
+                self.buffer.add(bucket, logging, record.at, format_record(bucket, record))
 
     def _record(
         self, exchange: Exchange, request: S3Request, host_id: str, seconds: float

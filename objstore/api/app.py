@@ -54,7 +54,7 @@ class LazyApp:
 class NodeApp:
     """Dispatches each request by its raw path."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter for each application
         self,
         s3: Asgi,
         endpoints: Asgi,
@@ -62,18 +62,20 @@ class NodeApp:
         names: HostNames,
         queries: Asgi | None = None,
         minio: Asgi | None = None,
+        *,
+        iceberg: Asgi | None = None,
+        websites: tuple[Callable[[MutableMapping[str, Any]], str | None], Asgi] | None = None,
     ) -> None:
         self.s3 = s3
         """The S3 pipeline alone, for callers that have already routed the request."""
         self._queries = queries or s3
         self._minio = minio or s3
-        self.iceberg = s3
-        """The Iceberg REST catalog."""
+        self._iceberg = iceberg or s3
         self._scrapes = scrapes
         """Authorizes and serves `/_/metrics` and MinIO's metrics paths."""
         self._endpoints = endpoints
         self._names = names
-        self.websites: tuple[Callable[[MutableMapping[str, Any]], str | None], Asgi] | None = None
+        self._websites = websites
         """With website domains: a function that returns the bucket of a website host, and the application for such hosts."""
 
     def __call__(
@@ -82,8 +84,8 @@ class NodeApp:
         # Not a coroutine, so that it adds no frame to the request.
         if scope["type"] != "http":
             raise RuntimeError(f"unexpected scope {scope['type']}")
-        if self.websites is not None and self.websites[0](scope) is not None:
-            return self.websites[1](scope, receive, send)
+        if self._websites is not None and self._websites[0](scope) is not None:
+            return self._websites[1](scope, receive, send)
         raw_path: bytes = scope["raw_path"]
         if (raw_path != b"/" and not raw_path.startswith(_RESERVED)) or self._has_bucket(scope):
             return self.s3(scope, receive, send)
@@ -99,7 +101,7 @@ class NodeApp:
             is_scrape = scope.get("path", "").startswith(("/_/metrics", "/minio/"))
             return self._scrapes if is_scrape else self._endpoints, scope
         if raw_path == b"/_iceberg" or raw_path.startswith(b"/_iceberg/"):
-            return self.iceberg, scope
+            return self._iceberg, scope
         if raw_path == b"/" and is_query_request(scope):
             return self._queries, scope
         if raw_path == b"/" and _is_health_check(scope):

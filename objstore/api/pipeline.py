@@ -130,6 +130,7 @@ class Pipeline:
         host_id: bytes,
         scheduler: Scheduler,
         public_url: str = "",
+        recorder: AccessRecorder | None = None,
     ) -> None:
         self.ensure_current = ensure_current
         """The node's `serving_check`. Every front end awaits it before it trusts a key or a policy."""
@@ -162,7 +163,7 @@ class Pipeline:
         self._request_prefix = host_id[:4].hex().upper()
         self._requests_count = 0
         self.is_draining = False
-        self.recorder: AccessRecorder | None = None
+        self.recorder = recorder
 
     async def __call__(
         self,

@@ -24,6 +24,7 @@ from objstore.metadata.replicas.discard_check import can_do_without
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, Ring
@@ -57,7 +58,7 @@ class NodeReplicas(ReplicaStores):
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
         self.catalog = ReplicatedCatalog(self.coordinator)
-        super().__init__(self.coordinator, LocalTransport())
+        super().__init__(self.coordinator, LocalTransport(), PackingPermit(is_granted=True))
 
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the catalog file on each online drive, and assign partition leaders. The drives in `fresh` get a new file."""

@@ -30,11 +30,11 @@ _log: Final = structlog.get_logger("objstore.replicas")
 class ReplicaStores:
     """The open catalog files of a node, one per drive. `DriveMonitor` closes and reopens them as drives fail and recover."""
 
-    def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
+    def __init__(self, host: ReplicaHost, transport: LocalTransport, permit: PackingPermit) -> None:
         self.stamp: Clock | None = None
         """The clock with which leaders timestamp log entries. Set only in a cluster, because its nodes' clocks may differ."""
-        self.permit = PackingPermit(is_granted=True)
-        """Whether the files may store packed records. A cluster node replaces it before it opens them."""
+        self.permit = permit
+        """Whether the files may store packed records."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}

@@ -72,14 +72,16 @@ class KeyService:
         *,
         clock: Clock | None = None,
         region: str = "us-east-1",
+        has_auto_encryption: Callable[[], bool] | None = None,
+        creation_error: str = "",
     ) -> None:
         self.settings = settings
         self.ring = KeyRing(control, settings)
         self.region = region
         self.default_key_id = key_arn(settings.kms_default_key, region)
-        self.has_auto_encryption: Callable[[], bool] = lambda: settings.auto_encryption
+        self.has_auto_encryption = has_auto_encryption or (lambda: settings.auto_encryption)
         """In a cluster, the setting of another node also counts."""
-        self.creation_error = ""
+        self._creation_error = creation_error
         """If set, no key or version is created, because this process lacks the server's protection for it."""
         self._control = control
         self._clock = clock or SystemClock()
@@ -195,8 +197,8 @@ class KeyService:
         return decode_key(item.value)
 
     def _require_protection(self) -> None:
-        if self.creation_error:
-            raise MasterKeyUnavailable(self.creation_error)
+        if self._creation_error:
+            raise MasterKeyUnavailable(self._creation_error)
 
     async def _new_key(self, name: str, *, may_create: bool) -> MasterKeyRecord:
         key = MasterKeyRecord(name, self._clock.now())

@@ -21,6 +21,7 @@ import msgspec
 from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView, Write
+from objstore.config.settings import Settings
 from objstore.iam.builtin_policies import READY_MADE
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_NAME_PREFIX, LdapView
 from objstore.iam.oidc_view import OIDC_ACCOUNT, OidcView
@@ -99,7 +100,7 @@ class PolicyUses(NamedTuple):
 class Directory(RecordStore):
     """Users, groups and policies of all accounts."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         control: ControlStore,
         sealer: Sealer,
@@ -108,6 +109,7 @@ class Directory(RecordStore):
         now: Callable[[], Instant],
         fixed_account: Callable[[str], Caller | None],
         fixed_secret: Callable[[str], str | None],
+        settings: Settings,
     ) -> None:
         self.sealer = sealer
         super().__init__(control, ControlView(control, IAM, jitter=jitter, on_change=self._apply))
@@ -119,12 +121,14 @@ class Directory(RecordStore):
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._quotas: dict[CanonicalId, Quota] = {}
-        self.has_minio_dialect = False
-        self.ldap = LdapView(self.policy_text, self.compiled)
+        self.has_minio_dialect = settings.s3.minio_dialect
+        has_ldap = bool(settings.ldap.ldap_servers)
+        self.ldap = LdapView(self.policy_text, self.compiled, is_enabled=has_ldap)
         self.oidc = OidcView(
             lambda name: self._records.get(item_key(OIDC_ACCOUNT, Kind.POLICY, name)),
             self.compiled,
             sealer,
+            settings.access,
         )
         self.fixed_account = fixed_account
         """Returns root or an account from the settings by name."""

@@ -49,11 +49,15 @@ class LdapView:
     """The LDAP records of the IAM directory, which keeps this view up to date."""
 
     def __init__(
-        self, policy_text: Callable[[str], str | None], compile_policy: Callable[[str], Policy]
+        self,
+        policy_text: Callable[[str], str | None],
+        compile_policy: Callable[[str], Policy],
+        *,
+        is_enabled: bool,
     ) -> None:
         self._policy_text = policy_text
         self._compile = compile_policy
-        self.is_enabled = False
+        self.is_enabled = is_enabled
         """Without LDAP settings no removal would be noticed, so no LDAP user has access."""
         self.identities: dict[str, LdapIdentity] = {}
         """By ID."""

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from objstore.config.oidc import OidcSettings
+from objstore.config.settings import AccessSettings
 from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
 from objstore.iam.claims import Claims
 from objstore.iam.parameters import OIDC_NAME_PREFIX
@@ -109,13 +110,13 @@ class OidcView:
         find_policy: Callable[[str], object],
         compile_policy: Callable[[str], Policy],
         sealer: Sealer,
+        access: AccessSettings,
     ) -> None:
         self._sealer = sealer
         self._find_policy = find_policy
         self._compile = compile_policy
-        self.providers: dict[str, OidcSettings] = {}
-        """By `provider_id`. The gateway sets them."""
-        self.key_s_max = 0.0
+        self.providers = {provider_id(one): one for one in access.oidc_providers}
+        self.key_s_max = access.max_oidc_key_s or access.max_session_s
         """The longest lifetime of a new access key."""
 
     def secret_version(self, provider: str) -> str | None:

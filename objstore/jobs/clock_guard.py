@@ -60,10 +60,11 @@ class ClockGuard(Job):
         control: ControlStore,
         node_id: NodeId | None,
         peers: Sequence[RemoteNode] = (),
+        correction_ms: Callable[[], int] = int,
     ) -> None:
         """`node_id` is None on a gateway, which saves nothing and starts from the time of its peers."""
         super().__init__()
-        self.correction_ms: Callable[[], int] = int
+        self.correction_ms = correction_ms
         """How far the system clock is ahead of `clock`, which on a cluster node is the cluster time."""
         self._clock = clock
         self._boot_clock = clock if isinstance(clock, BootClock) else None

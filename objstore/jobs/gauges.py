@@ -69,13 +69,14 @@ class DriveGauges(Job):
         local: Mapping[DriveId, Drive],
         all_drives: Mapping[DriveId, Drive] | None = None,
         on_remote_low: Callable[[frozenset[DriveId]], None] = lambda _drives: None,
+        shown: Callable[[], Iterable[DriveId]] | None = None,
     ) -> None:
         """`on_remote_low` gets the IDs of the remote drives that are down to their free-space reserve, after each run."""
         super().__init__()
         self._drives = local if all_drives is None else all_drives
         self._local = local
         self._on_remote_low = on_remote_low
-        self.shown: Callable[[], Iterable[DriveId]] = local.keys
+        self._shown = shown or local.keys
         """Returns the slots that the gauges show. One that is not in `local` is offline."""
         self._due_s: dict[DriveId, float] = {}
         self.usages: dict[DriveId, DriveUsage] = {}
@@ -121,7 +122,7 @@ class DriveGauges(Job):
             self._due_s.clear()
 
     def _read(self, value: Callable[[DriveUsage], float]) -> dict[str, float]:
-        known = (slot for slot in self.shown() if slot in self.usages or slot not in self._local)
+        known = (slot for slot in self._shown() if slot in self.usages or slot not in self._local)
         return {str(slot): value(self.usages.get(slot, _OFFLINE)) for slot in known}
 
 

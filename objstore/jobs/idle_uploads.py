@@ -41,6 +41,7 @@ class IdleUploadJob(Job):
         self._registry = registry
         self._catalog = catalog
         self._context = context
+        self.is_suspended = context.is_paused
         self._idle_ms = round(idle_s * MS_PER_SECOND)
         self.interval_s = max(1.0, min(_INTERVAL_S_MAX, idle_s / 2))
         self._done = 0

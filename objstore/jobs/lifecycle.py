@@ -63,6 +63,7 @@ class LifecycleContext:
     """A time that does not follow a forward jump of the clock."""
     keeps_snapshots: Callable[[BucketId], Awaitable[bool]]
     """Returns `ApplyLifecycle.keeps_snapshots` for a bucket. Raises `UpgradeIncomplete` if it is needed but not available."""
+    is_paused: Callable[[], Awaitable[bool]]
     actions: Counter[str] = field(default_factory=Counter)
     active_until_s: float = 0.0
     on_action: Callable[[BucketId, bytes, str, str], Awaitable[None]] | None = None
@@ -102,6 +103,7 @@ class LifecycleJob(Job):
         super().__init__()
         self._catalog = catalog
         self._context = context
+        self.is_suspended = context.is_paused
         self._monotonic_s = context.clock.monotonic_s
         self._working = asyncio.Lock()
         self._idle_at_s = self._monotonic_s()

@@ -106,6 +106,7 @@ class DataStore:
         cluster_id: str = "",
         has_links: Callable[[], Awaitable[bool]] | None = None,
         has_marks: Callable[[], Awaitable[bool]] | None = None,
+        on_loss: LossReport | None = None,
     ) -> None:
         """In a cluster, `distance` ranks the drives for reads; it is 0 for local drives."""
         self._drives = drives
@@ -115,7 +116,7 @@ class DataStore:
         """Returns whether the feature level allows linked data IDs."""
         self._has_marks = has_marks
         self._on_damage = on_damage
-        self.on_loss: LossReport | None = None
+        self.on_loss = on_loss
         self._block_bytes = block_bytes
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX

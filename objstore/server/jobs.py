@@ -41,8 +41,9 @@ from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.replication.upload_margin import UploadMargin
 from objstore.server.backends.interface import Backend
+from objstore.server.gateway.build import object_delivery
 from objstore.server.healing import healing_jobs
-from objstore.server.request_path import RequestPath, object_delivery
+from objstore.server.request_path import RequestPath
 from objstore.service.compression.rewrite import BodyCompressor
 from objstore.service.imports import ImportReports
 from objstore.service.pitr.capacity import RestoreCapacity
@@ -94,7 +95,7 @@ def node_jobs(
             retention_s=storage.trash_retention_s,
             trusted_now=trusted_now,
         ),
-        *_pausable(_lifecycle_jobs(backend, path, trusted_now), pauses),
+        *_lifecycle_jobs(backend, path, trusted_now, pauses),
         _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         _compression_job(path),
@@ -189,7 +190,7 @@ def _inventory_job(path: RequestPath) -> Job:
         gateway.registry,
         gateway.catalog,
         gateway.services.lifecycle,
-        object_delivery(gateway),
+        object_delivery(gateway.registry, gateway.services, path.parts.clock),
         path.parts.clock,
         gateway.services.bucket_replication.status,
     )
@@ -231,14 +232,18 @@ def _change_log_job(
 
 
 def _lifecycle_jobs(
-    backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant]
+    backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant], pauses: Pauses
 ) -> Iterator[Job]:
+    async def is_paused() -> bool:
+        return "lifecycle" in await pauses.current()
+
     catalog = backend.job_catalog
     gate, gateway = FeatureGate(backend.control), path.gateway
     check = partial(keeps_snapshots, gate, gateway.registry, gateway.services.lifecycle)
-    context = LifecycleContext(path.parts.ids, path.parts.clock, trusted_now, check)
-    if (recorder := path.gateway.pipeline.recorder) is not None:
-        context.on_action = recorder.lifecycle
+    on_action = recorder.lifecycle if (recorder := gateway.pipeline.recorder) else None
+    context = LifecycleContext(
+        path.parts.ids, path.parts.clock, trusted_now, check, is_paused, on_action=on_action
+    )
     queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
     for job in queues:  # Test setups shorten the day.
         job.interval_s = min(job.interval_s, max(0.1, backend.settings.s3.lifecycle_day_s / 10))
@@ -246,15 +251,6 @@ def _lifecycle_jobs(
     yield from queues
     if idle_s := backend.settings.storage.abort_idle_uploads_s:
         yield IdleUploadJob(path.gateway.registry, catalog, context, idle_s)
-
-
-def _pausable(lifecycle_jobs: Iterator[Job], pauses: Pauses) -> Iterator[Job]:
-    async def is_paused() -> bool:
-        return "lifecycle" in await pauses.current()
-
-    for job in lifecycle_jobs:
-        job.is_suspended = is_paused
-        yield job
 
 
 def _backend_gauges(backend: Backend) -> Iterator[Gauge]:

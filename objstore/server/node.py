@@ -54,11 +54,7 @@ from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs, open_scrub
 from objstore.server.minio_metrics import MinioMetrics
-from objstore.server.recorded_settings import (
-    missing_key_protection,
-    record_settings,
-    with_recorded_settings,
-)
+from objstore.server.recorded_settings import record_settings, with_recorded_settings
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
 from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
@@ -306,14 +302,17 @@ def _host_id(backend: Backend) -> bytes:
 async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
     peers, directories = backend.peers, backend.directories
     node_id = directories.node_id if backend.settings.storage.dirs else None
-    guard = ClockGuard(process.clock, backend.control, node_id, peers.others if peers else ())
-    await guard.load()
+    correction_ms: Callable[[], int] = int
     if peers is not None:
         from objstore.cluster.cluster_time import CorrectedClock
 
-        guard.register(peers.router)
         if isinstance(process.clock, CorrectedClock):
-            guard.correction_ms = process.clock.error_ms
+            correction_ms = process.clock.error_ms
+    others = peers.others if peers else ()
+    guard = ClockGuard(process.clock, backend.control, node_id, others, correction_ms)
+    await guard.load()
+    if peers is not None:
+        guard.register(peers.router)
     process.readiness.add_notice("clock", guard.notice)
     return guard
 
@@ -343,8 +342,6 @@ async def _prepare_store(
 ) -> BucketDirectories | None:
     """Apply a server's settings to the store. Return the job that watches for bucket directories, if that is enabled."""
     if process.mode is not Mode.SERVER:
-        keys = path.gateway.keys
-        keys.creation_error = await missing_key_protection(backend.control, keys.settings)
         return None
     process.readiness.step = "creating buckets"
     if backend.peers is None:

@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from objstore import timeouts
-from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.lease import Lease, serving_check
 from objstore.cluster.control.propagating_store import Propagate, PropagatingStore
 from objstore.cluster.control.store import ControlStore
@@ -34,8 +34,8 @@ from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
 from objstore.server.client_load import follow_limits
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
-from objstore.service.access_log import AccessLogBuffer
-from objstore.service.delivery import Delivery
+from objstore.server.recorded_settings import missing_key_protection
+from objstore.service.lost_data import LostData
 from objstore.service.ports import Ids
 from objstore.service.writes_in_flight import InFlight
 from objstore.tasks import FEW_RESTARTS, SUPERVISOR, Loop, supervised
@@ -46,7 +46,6 @@ __all__ = [
     "RequestPath",
     "Stores",
     "new_ids",
-    "object_delivery",
     "open_request_path",
 ]
 
@@ -136,17 +135,9 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     propagate: Propagate,
 ) -> RequestPath:
     """Return when the gateway has loaded its users and can serve."""
-
-    async def has_links() -> bool:
-        return await mirrored_level(stores.control) >= LINKED_DATA.level
-
-    async def has_marks() -> bool:
-        with suppress(ObjstoreError, TimeoutError):
-            async with asyncio.timeout(_LEVEL_S):
-                is_known = await mirrored_level(stores.control) >= DATA_GOALS.level
-                return is_known or await FeatureGate(stores.control).is_available(DATA_GOALS)
-        return False
-
+    control, kms = PropagatingStore(stores.control, propagate), stores.settings.kms
+    is_offline = process.mode is not Mode.SERVER
+    lost_data = LostData(control)
     data = DataStore(
         stores.drives,
         stores.rings,
@@ -155,11 +146,11 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         times=WriteTimes().with_spin_up(timeouts.current.spin_up_s),
         distance=stores.distance,
         cluster_id=cluster_id,
-        has_links=has_links,
-        has_marks=has_marks,
+        has_links=partial(_has_links, stores.control),
+        has_marks=partial(_has_marks, stores.control),
+        on_loss=lost_data.mark,
     )
     await process.stack.enter_async_context(data)
-    control = PropagatingStore(stores.control, propagate)
     parts = GatewayParts(
         settings=stores.settings,
         control=control,
@@ -173,9 +164,12 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         root_keys=stores.root_keys,
         metrics=process.metrics,
         host_id=host_id,
+        lost_data=lost_data,
+        has_auto_encryption=await _auto_encryption(process, stores),
+        key_creation_error=await missing_key_protection(stores.control, kms) if is_offline else "",
+        is_offline=is_offline,
     )
     gateway = process.stack.enter_context(open_gateway(parts))
-    data.on_loss = gateway.services.lost_data.mark
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
@@ -184,42 +178,31 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     )
     await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()
-    if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:
-        await _follow_auto_encryption(process, gateway)
-    gateway.services.feed.is_read_only = process.mode is not Mode.SERVER
-    if process.mode is Mode.SERVER:
-        await process.start(gateway.services.lost_data.save_remaining)
-        await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
+    if not is_offline:
+        await process.start(lost_data.save_remaining)
+    if recorder := gateway.pipeline.recorder:
+        await process.stack.enter_async_context(recorder.buffer.delivering())
     return RequestPath(data, parts, gateway, control, process.readiness)
 
 
-async def _follow_auto_encryption(process: Process, gateway: Gateway) -> None:
+async def _has_links(control: ControlStore) -> bool:
+    return await mirrored_level(control) >= LINKED_DATA.level
+
+
+async def _has_marks(control: ControlStore) -> bool:
+    with suppress(ObjstoreError, TimeoutError):
+        async with asyncio.timeout(_LEVEL_S):
+            is_known = await mirrored_level(control) >= DATA_GOALS.level
+            return is_known or await FeatureGate(control).is_available(DATA_GOALS)
+    return False
+
+
+async def _auto_encryption(process: Process, stores: Stores) -> Callable[[], bool]:
+    if (is_set := stores.settings.kms.auto_encryption) or not stores.settings.cluster.join:
+        return lambda: is_set
     from objstore.membership.joining.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
 
-    watch = AutoEncryptionWatch(gateway.parts.control)
+    watch = AutoEncryptionWatch(stores.control)
     await process.start(watch.follow, is_vital=True)
     await watch.loaded()
-    gateway.keys.has_auto_encryption = watch.is_on
-
-
-def _attach_access_log(gateway: Gateway) -> AccessLogBuffer:
-    """Make the pipeline record its requests, and return the buffer that has to deliver them."""
-    parts, targets = gateway.parts, gateway.services.access_logs
-    flush_s = parts.settings.s3.access_log_flush_s
-    buffer = AccessLogBuffer(targets, object_delivery(gateway), parts.clock, parts.metrics, flush_s)
-    gateway.pipeline.recorder = AccessRecorder(
-        buffer,
-        targets,
-        registry=gateway.registry,
-        catalog=gateway.catalog,
-        clock=parts.clock,
-    )
-    return buffer
-
-
-def object_delivery(gateway: Gateway) -> Delivery:
-    services = gateway.services
-    put_object = services.handlers()["put_object"]
-    return Delivery(
-        gateway.registry, services.deliveries, put_object, gateway.parts.clock, services.hash_pool
-    )
+    return watch.is_on

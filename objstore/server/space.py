@@ -19,16 +19,17 @@ __all__ = ["space_notice", "watch_space"]
 
 def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
     """Return the job that polls the drives. A full store stays ready, because it serves reads and deletes."""
-    host = backend.replica_host()
+    host, inventory = backend.replica_host(), backend.inventory
 
     def on_remote_low(drives: frozenset[DriveId]) -> None:
         if host is not None:
             host.limit_remote(frozenset(map(ReplicaId, drives)))
 
-    job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low)
-    inventory = backend.inventory
+    def shown() -> list[DriveId]:
+        return [one.slot for one in inventory.counted(is_local=True)]
+
+    job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low, shown)
     inventory.usages = lambda: job.usages
-    job.shown = lambda: [one.slot for one in inventory.counted(is_local=True)]
 
     def usages() -> dict[DriveId, DriveUsage]:
         return {d.slot: job.usages[d.slot] for d in inventory.counted() if d.slot in job.usages}

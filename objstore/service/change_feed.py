@@ -87,6 +87,8 @@ class ChangeFeed:
         registry: BucketRegistry,
         configurations: ConfigurationService,
         clock: Clock,
+        *,
+        is_read_only: bool,
     ) -> None:
         self._catalog = catalog
         self._registry = registry
@@ -94,7 +96,7 @@ class ChangeFeed:
         self._clock = clock
         self._changing: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self.is_draining = False
-        self.is_read_only = False
+        self.is_read_only = is_read_only
         """Set on a stopped store, where a reader neither enables nor renews a temporary feed."""
 
     def begin_drain(self) -> None:

@@ -8,18 +8,15 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
+from objstore.iam.directory import Directory
 from objstore.iam.records import account_id_of, account_named
+from objstore.iam.sessions import Sessions
 from objstore.model.errors import InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import Caller, account_caller
-
-if TYPE_CHECKING:
-    from objstore.iam.directory import Directory
-    from objstore.iam.sessions import Sessions
 
 __all__ = ["ANONYMOUS", "NOBODY", "ROOT", "Identities", "UserEntry"]
 
@@ -55,8 +52,7 @@ class Identities:
     ) -> None:
         self.anonymous = dataclasses.replace(NOBODY, has_minio_denies=has_minio_denies)
         self._others = others
-        self.sessions: Sessions | None = None
-        """Set if the server issues temporary credentials."""
+        self.sessions = None if others is None else Sessions(others.sealer, others, self.caller_of)
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._names: dict[str, str] = {}

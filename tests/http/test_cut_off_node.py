@@ -13,6 +13,7 @@ from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ClusterSettings
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
+from objstore.service.lost_data import LostData
 from objstore.service.ports import Ids
 from objstore.service.writes_in_flight import WritesInFlight
 from tests.http.conftest import Clock, Web, settings_for
@@ -51,6 +52,10 @@ def web_of(node):
         ids=Ids(os.urandom),
         clock=Clock(),
         trusted_time=None,
+        lost_data=LostData(node.control),
+        has_auto_encryption=bool,
+        key_creation_error="",
+        is_offline=False,
         root_keys=RootKeys("root-key", SETTINGS.access.root_secret_key, KeyOrigin.GIVEN),
         metrics=Metrics(),
         host_id=bytes(24),

@@ -21,6 +21,7 @@ from objstore.membership.recovery.methods import FORCE, IMPORT, OPEN_BUCKETS
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, PartitionId
@@ -39,8 +40,14 @@ _BUCKETS_AT_ONCE: Final = 16
 class LocalReplicas(ReplicaStores):
     """The coordinator places replicas. It learns of new drives from their records."""
 
-    def __init__(self, node: CatalogNode, control: ControlStore, sites: DataDirectories) -> None:
-        super().__init__(node.host, node.transport)
+    def __init__(
+        self,
+        node: CatalogNode,
+        control: ControlStore,
+        sites: DataDirectories,
+        permit: PackingPermit,
+    ) -> None:
+        super().__init__(node.host, node.transport, permit)
         self.stamp = sites.clock
         self.node = node
         self._control = control

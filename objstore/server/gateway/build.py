@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from objstore.api.access_recorder import AccessRecorder
 from objstore.api.app import Asgi, LazyApp, NodeApp
 from objstore.api.edge import Edge
 from objstore.api.minio_router import MinioRouter
@@ -53,10 +54,13 @@ from objstore.server.gateway.query_actions import Actions, open_ldap, query_acti
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.process.memory_plan import plan_memory
+from objstore.service.access_log import AccessLogBuffer
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.command_pipeline import CommandPipeline
+from objstore.service.delivery import Delivery
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.identities import ROOT, Identities, UserEntry
+from objstore.service.lost_data import LostData
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
@@ -66,7 +70,7 @@ from objstore.service.writes_in_flight import InFlight
 if TYPE_CHECKING:
     from objstore.iceberg.files import ObjectServices
 
-__all__ = ["Gateway", "GatewayParts", "open_gateway"]
+__all__ = ["Gateway", "GatewayParts", "object_delivery", "open_gateway"]
 
 _HASH_THREADS: Final = max(2, os.cpu_count() or 2)
 
@@ -87,6 +91,11 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
     metrics: Metrics
     host_id: bytes
     """24 bytes that identify this process. The first four start each of its request IDs."""
+    lost_data: LostData
+    has_auto_encryption: Callable[[], bool]
+    key_creation_error: str
+    is_offline: bool
+    """True for a command on a stopped store."""
 
 
 class Gateway(Struct, frozen=True):
@@ -122,13 +131,15 @@ class Gateway(Struct, frozen=True):
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
         scrapes = ScrapeGate(self.edge, self.pipeline, s3, pages, settings.log.metrics_auth)
-        app = NodeApp(s3, pages, scrapes, self.edge.names, wrap(self.queries, "iam"), minio)
-        app.iceberg = LazyApp(self._iceberg)
+        sites = None
         if domains := settings.listen.website_domains:
             read = partial(self.services.configurations.read, kind=WEBSITE)
             websites = Websites(self.pipeline, self.edge, read, domains)
-            app.websites = websites.bucket_of, wrap(websites, "website")
-        return app
+            sites = websites.bucket_of, wrap(websites, "website")
+        queries, iceberg = wrap(self.queries, "iam"), LazyApp(self._iceberg)
+        return NodeApp(
+            s3, pages, scrapes, self.edge.names, queries, minio, iceberg=iceberg, websites=sites
+        )
 
     def _iceberg(self) -> Asgi:
         from objstore.iceberg.app import CatalogParts, IcebergApi  # noqa: PLC0415 - loaded on first use
@@ -195,7 +206,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     directory, identities = _identities(parts)
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.writes)
     catalog = CommandPipeline(parts.catalog, gate, parts.ids, parts.writes)
-    keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
+    keys = _keys(parts)
     services = Services(
         settings,
         registry=registry,
@@ -211,11 +222,14 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         clock=parts.clock,
         quotas=quotas,
         trusted_time=parts.trusted_time,
+        lost_data=parts.lost_data,
+        is_offline=parts.is_offline,
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
-    pipeline = _pipeline(parts, edge, services, fetches, hash_pool)
+    recorder = None if parts.is_offline else _recorder(parts, registry, catalog, services)
+    pipeline = _pipeline(parts, edge, services, fetches, recorder)
     with ExitStack() as stack:
         stack.callback(hash_pool.shutdown, wait=False)
         stack.callback(keys.close)
@@ -230,7 +244,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             quotas=quotas,
             refused=refused,
             access=settings.access,
-            has_minio_dialect=settings.s3.minio_dialect,
             ldap=ldap,
             find_version=services.lists.find_version,
         )
@@ -254,6 +267,31 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             ldap,
             pipeline.scheduler,
         )
+
+
+def _keys(parts: GatewayParts) -> KeyService:
+    return KeyService(
+        parts.control,
+        parts.settings.kms,
+        clock=parts.clock,
+        region=parts.settings.s3.region,
+        has_auto_encryption=parts.has_auto_encryption,
+        creation_error=parts.key_creation_error,
+    )
+
+
+def _recorder(
+    parts: GatewayParts, registry: BucketRegistry, catalog: Catalog, services: Services
+) -> AccessRecorder:
+    targets, flush_s = services.access_logs, parts.settings.s3.access_log_flush_s
+    delivery = object_delivery(registry, services, parts.clock)
+    buffer = AccessLogBuffer(targets, delivery, parts.clock, parts.metrics, flush_s)
+    return AccessRecorder(buffer, targets, registry=registry, catalog=catalog, clock=parts.clock)
+
+
+def object_delivery(registry: BucketRegistry, services: Services, clock: Clock) -> Delivery:
+    put_object = services.handlers()["put_object"]
+    return Delivery(registry, services.deliveries, put_object, clock, services.hash_pool)
 
 
 def _edge(
@@ -289,7 +327,7 @@ def _pipeline(
     edge: Edge,
     services: Services,
     fetches: ShareCounters,
-    hash_pool: ThreadPool,
+    recorder: AccessRecorder | None,
 ) -> Pipeline:
     """Return the S3 application, with the checks that precede some handlers."""
     handlers = services.handlers()
@@ -301,7 +339,8 @@ def _pipeline(
         extra_headers=services.bucket_replication.with_status(services.lifecycle.headers),
         find_version=services.lists.find_version,
         find_encryption=services.applied_encryption.find,
-        hash_pool=hash_pool,
+        hash_pool=services.hash_pool,
+        recorder=recorder,
         host_id=parts.host_id,
         scheduler=Scheduler(BUDGET.get(plan_memory(parts.settings))),
         public_url=parts.settings.listen.public_url,
@@ -343,8 +382,6 @@ def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
         now=parts.clock.now,
         fixed_account=fixed.account_named,
         fixed_secret=fixed.fixed_secret,
+        settings=settings,
     )
-    directory.has_minio_dialect = settings.s3.minio_dialect
-    identities = Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)
-    identities.sessions = Sessions(directory.sealer, directory, identities.caller_of)
-    return directory, identities
+    return directory, Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)

@@ -15,7 +15,6 @@ from objstore.iam.denials import DenialLog
 from objstore.iam.directory import Directory
 from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.ldap_access import LdapAccess
-from objstore.iam.oidc_view import provider_id
 from objstore.iam.records import account_named
 from objstore.iam.sessions import Sessions
 from objstore.iam.simulation import FindVersion, SimulationActions
@@ -40,7 +39,6 @@ def open_ldap(settings: LdapSettings, directory: Directory, clock: Clock) -> Ite
         return
     from objstore.iam.ldap_users import LdapUsers  # noqa: PLC0415 - see above
 
-    directory.ldap.is_enabled = True
     with closing(LdapUsers(settings, directory, clock)) as users:
         yield LdapAccess(directory, users)
 
@@ -55,11 +53,8 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
     access: AccessSettings,
     find_version: FindVersion,
     ldap: LdapAccess,
-    has_minio_dialect: bool,
 ) -> Actions:
     """Return the handlers of each service by the names of their actions."""
-    directory.oidc.providers = {provider_id(one): one for one in access.oidc_providers}
-    directory.oidc.key_s_max = access.max_oidc_key_s or access.max_session_s
     simulation = SimulationActions(directory, registry.find, identities.account_named, find_version)
     accounts = AccountActions(
         directory,
@@ -81,6 +76,8 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
                 partial(fetch_document, ca_file=access.issuer_ca_file), access.issuer_key_hosts
             ),
             ldap,
-            StsOptions(access.ignore_unknown_roles, has_minio_dialect, access.max_session_s),
+            StsOptions(
+                access.ignore_unknown_roles, directory.has_minio_dialect, access.max_session_s
+            ),
         ),
     }

@@ -99,10 +99,12 @@ class Services:
         clock: Clock,
         quotas: AccountQuotas,
         trusted_time: ReadTrustedTime,
+        lost_data: LostData,
+        is_offline: bool,
     ) -> None:
-        self.targets, self.hash_pool = targets, hash_pool
-        self.configurations = ConfigurationService(registry, control, ids)
-        self.feed = ChangeFeed(catalog, registry, self.configurations, clock)
+        self.targets, self.hash_pool, self.lost_data = targets, hash_pool, lost_data
+        self.configurations = configurations = ConfigurationService(registry, control, ids)
+        self.feed = ChangeFeed(catalog, registry, configurations, clock, is_read_only=is_offline)
         self.data_keys = data_keys = DataKeys(keys, self.configurations, metrics)
         self.applied_encryption = AppliedEncryption(catalog, data_keys)
         merge_rules = MergeRules(catalog, self.configurations, trusted_time, ids)
@@ -129,7 +131,6 @@ class Services:
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self.compression = CompressionPolicy(control, settings.storage.fixed_compression)
-        self.lost_data = LostData(control)
         self._check_catalog = partial(_check_catalog, self._features)
         self._linker = Linker(catalog, data, self._features, ids, self.lost_data)
         self.snapshots = SnapshotRegistry(registry, control, catalog, ids, clock)

@@ -9,6 +9,7 @@ from objstore.drives.replica_stores import ReplicaStores
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 
@@ -18,7 +19,7 @@ def test_catalog_replica_whose_file_was_deleted_does_not_rejoin(tmp_path):
 
     async def scenario():
         host = ReplicaHost({}, {})
-        stores = ReplicaStores(host, LocalTransport())
+        stores = ReplicaStores(host, LocalTransport(), PackingPermit(is_granted=True))
         data_dir = DataDirectory(tmp_path, DriveId("drive"), drive=object())
         stores.join(data_dir, is_new=True)
         assert [store.replica for store in host.stores] == ["drive"]

@@ -12,6 +12,7 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
+from objstore.config.settings import Settings
 from objstore.iam.accounts import AccountActions
 from objstore.iam.actions import actions_of_iam, actions_of_sts
 from objstore.iam.attachments import size_of
@@ -65,6 +66,7 @@ class Place:
             now=lambda: 0,
             fixed_account={}.get,
             fixed_secret={}.get,
+            settings=Settings(),
         )
         sessions = Sessions(sealer, self.directory, lambda _: ACCOUNT)
         simulation = SimulationActions(self.directory, None, lambda _: None, None)

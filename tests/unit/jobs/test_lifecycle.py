@@ -80,7 +80,11 @@ class World:
         self.commands = []
         self.before = None
         self.context = LifecycleContext(
-            Ids(os.urandom), self, self.now, lambda _: asyncio.sleep(0, result=False)
+            Ids(os.urandom),
+            self,
+            self.now,
+            lambda _: asyncio.sleep(0, result=False),
+            lambda: asyncio.sleep(0, result=False),
         )
         self.job = LifecycleJob(self, self.context)
         self.data = Data()

@@ -31,6 +31,7 @@ from objstore.membership.recovery.command import (
 )
 from objstore.membership.recovery.expulsion import EXPELLED
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.rpc.router import Router
 from objstore.service.ports import Ids
@@ -74,7 +75,9 @@ async def prepare(group):
         label(home := group.directory / node.name, node)
         listed = [DataDirectory(home, node.replica, drive=object())]
         sites = SimpleNamespace(clock=clock, listed=listed)
-        LocalReplicas(node.node, node.control, sites).register(node.router)
+        LocalReplicas(node.node, node.control, sites, PackingPermit(is_granted=True)).register(
+            node.router
+        )
         local = ThisNode(node.name, node.name, [home, home.with_suffix(".slot")], node.router)
         ClusterRecovery(local, peers, node.control, None).register()
     catalog, kit = group.nodes[0].catalog, CommandKit(BUCKET.bucket_id)

@@ -9,6 +9,7 @@ from objstore.drives.directories import DataDirectory
 from objstore.membership.local.replicas import STORES, LocalReplicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
 
@@ -20,7 +21,12 @@ def test_a_catalogue_that_was_begun_is_not_begun_again(tmp_path):
         site = DataDirectory(tmp_path, "drive", drive=object())
         for is_known in (False, True):
             node = CatalogNode(etcd, "n", (), lambda _node: False)
-            replicas = LocalReplicas(node, etcd, SimpleNamespace(listed=[site], clock=None))
+            replicas = LocalReplicas(
+                node,
+                etcd,
+                SimpleNamespace(listed=[site], clock=None),
+                PackingPermit(is_granted=True),
+            )
             stores = await replicas.open()
             assert [store.replica for store in stores] == ([] if is_known else ["drive"])
             assert (replicas.fault_of("drive") is not None) is is_known

@@ -18,6 +18,7 @@ from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
+from objstore.service.lost_data import LostData
 from objstore.service.ports import Ids
 from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.catalogues.commands import bucket_record
@@ -39,6 +40,10 @@ def test_bucket_change_is_visible_to_another_gateway(tmp_path) -> None:
                 ids=Ids(os.urandom),
                 clock=SystemClock(),
                 trusted_time=None,
+                lost_data=LostData(control),
+                has_auto_encryption=bool,
+                key_creation_error="",
+                is_offline=False,
                 root_keys=RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN),
                 metrics=Metrics(),
                 host_id=bytes(range(24)),

@@ -31,6 +31,8 @@ def services():
         clock=None,
         quotas=None,
         trusted_time=None,
+        lost_data=None,
+        is_offline=False,
         **dict.fromkeys(parts),
     )
 
