@@ -244,13 +244,6 @@ class FailureDetector:
         known = self._peers.get(peer)
         return Health.OUT if known is None else known.health
 
-    def phi(self, peer: NodeId, now: Instant) -> float:
-        """Return the suspicion level of a monitored peer."""
-        known = self._peers[peer]
-        deviation_ms = max(known.interval.deviation, self._deviation_min_ms)
-        silence_ms = max(now, self._now) - known.last_seen_at
-        return _phi((silence_ms - known.interval.mean - known.slack_ms) / deviation_ms)
-
     def is_in_grace_period(self, now: Instant) -> bool:
         """Return whether failure detection is suspended because the local event loop has recently lagged."""
         return max(now, self._now) < self._grace_until

@@ -16,11 +16,8 @@ class CatalogStats(Struct):
     """Commands that wait for, or are in, a commit (gauge)."""
     batches: int = 0
     commands: int = 0
-    refused: int = 0
     slow_downs: int = 0
     """Commands turned away because the queue was full."""
-    commit_s: float = 0.0
-    """Time in COMMIT: writing the WAL and its fsync."""
     checkpoints: int = 0
     wal_bytes: int = 0
     """Size of the WAL's content after the last commit (gauge)."""
@@ -32,6 +29,5 @@ class CatalogStats(Struct):
     def count_batch(self, commands_count: int, *, commit_s: float) -> None:
         self.batches += 1
         self.commands += commands_count
-        self.commit_s += commit_s
         self.batch_sizes.observe(commands_count)
         self.commit_times.observe(commit_s)

@@ -94,7 +94,6 @@ class CreateBucketOutput(msgspec.Struct, frozen=True, gc=False):
     """s3 rule 1.3.6."""
 
     bucket: BucketName
-    region: str
 
 
 class HeadBucketOutput(msgspec.Struct, frozen=True, gc=False):

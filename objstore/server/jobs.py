@@ -340,7 +340,6 @@ def open_scrub(
             writer=cast("SingleBackend", backend).store.writer if host is None else None,
             peers=None if peers is None else peers.others,
             is_coordinator=backend.is_coordinator,
-            metrics=path.parts.metrics,
             is_contended=contention.exists,
         )
     )

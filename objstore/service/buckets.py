@@ -184,10 +184,10 @@ class BucketService:
                 acl=acl,
             )
             if await self._publish(call, request, msgspec.structs.replace(record, **fields)):
-                return CreateBucketOutput(request.bucket, self._region)
+                return CreateBucketOutput(request.bucket)
             existing = await self._registry.find(request.bucket)
         self._judge_repeat(call, request, existing)
-        return CreateBucketOutput(request.bucket, self._region)
+        return CreateBucketOutput(request.bucket)
 
     async def _publish(self, call: Call, request: CreateBucketInput, record: BucketRecord) -> bool:
         if not request.object_lock_enabled:

@@ -99,13 +99,12 @@ def test_suspicion_only_grows_in_silence(times, steps):
     """A verdict that softens by itself would mean that silence is good news."""
     run = Run().hear(times)
     now = times[-1] if times else 0
-    levels = [(run.detector.health("p"), run.detector.phi("p", now))]
+    levels = [run.detector.health("p")]
     for step in steps:
         now += step
         run.until(now)
-        levels.append((run.detector.health("p"), run.detector.phi("p", now)))
-    assert levels == sorted(levels, key=lambda level: level[0])
-    assert [phi for _, phi in levels] == sorted(phi for _, phi in levels)
+        levels.append(run.detector.health("p"))
+    assert levels == sorted(levels)
 
 
 EVENTS = st.lists(

@@ -13,7 +13,6 @@ from objstore.jobs.repair import Repairer
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.instant import Clock
-from objstore.observability.metrics import Metrics
 from objstore.replication.locations import Drives, ShardLocations
 from objstore.rpc.client import RemoteNode
 from objstore.service.lost_data import LostData
@@ -45,5 +44,4 @@ class ScrubParts:
     peers: Sequence[RemoteNode] | None
     """None on a standalone node."""
     is_coordinator: Callable[[], bool]
-    metrics: Metrics
     is_contended: Callable[[], Awaitable[bool]]

@@ -146,7 +146,6 @@ class PendingCommands:
         if future.done():
             return
         if isinstance(answer, ObjstoreError):
-            self._stats.refused += 1
             future.set_exception(answer)
         else:
             future.set_result(answer)

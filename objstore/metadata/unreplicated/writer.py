@@ -244,7 +244,6 @@ class CatalogWriter:
             if future.done():
                 continue
             if isinstance(result, ObjstoreError):
-                self.stats.refused += 1
                 future.set_exception(result)
             else:
                 future.set_result(result)

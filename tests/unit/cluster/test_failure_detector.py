@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 import pytest
 
 from objstore.cluster.failure_detector import (
@@ -171,13 +169,6 @@ def test_adding_a_peer_twice_is_not_a_heartbeat():
     detector.add("p", 21_400)
     assert detector.next_deadline() == 21_500
     assert detector.health("p") is Health.ALIVE
-
-
-def test_phi_is_log10_of_2_at_the_mean_heartbeat_interval_and_grows_without_overflow():
-    detector = regular()
-    assert detector.phi("p", 20_500) == pytest.approx(math.log10(2), rel=0.01)
-    assert detector.phi("p", 20_000) < 1e-6
-    assert 8 < detector.phi("p", 22_000) < detector.phi("p", 10**9) < math.inf
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,7 @@ def test_buckets_are_listed_with_region_and_arn(seen_by_client):
 
 def test_create_and_head_answer_in_headers(seen_by_client):
     """Boto reads what it tells from there (s3 rules 1.3.6, 1.3.10)."""
-    created = seen_by_client("CreateBucket", CreateBucketOutput("one", "us-east-1"))
+    created = seen_by_client("CreateBucket", CreateBucketOutput("one"))
     assert created == {"Location": "/one", "BucketArn": "arn:aws:s3:::one"}
     assert seen_by_client("HeadBucket", HeadBucketOutput("one")) == {
         "AccessPointAlias": False,
