@@ -53,11 +53,13 @@ __all__ = [
     "full_segments",
     "give_back",
     "has_hung_up",
+    "has_seccomp",
     "is_copy_on_write",
     "is_linux",
     "is_locked_by_others",
     "limit_unsent_bytes",
     "lower_thread_priority",
+    "prefer_second_listener",
     "release_ports",
     "reserve",
     "resident_bytes",
@@ -71,6 +73,8 @@ __all__ = [
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
 _PR_GET_SECCOMP: Final = 21
 _PIDFD_GETFD: Final = 438
+_SO_ATTACH_REUSEPORT_CBPF: Final = 51
+_BPF_RETURN: Final = 6
 _DATA_NICE: Final = 5
 UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
@@ -184,9 +188,34 @@ def give_back(descriptor: int, offset: int, size_bytes: int) -> bool:
     return bool(_FALLOCATE(descriptor, _PUNCH_HOLE, *offsets) == 0)
 
 
+def has_seccomp() -> bool:
+    return is_linux() and bool(_LIBRARY.prctl(_PR_GET_SECCOMP))
+
+
+def prefer_second_listener(host: str, port: int) -> bool:
+    """Give all connections to the next socket that listens beside the only one on a port. False if that lacks `SO_REUSEPORT`.
+
+    The rule stays with the port's listeners, and has no effect while there is only one. It needs no privilege.
+    """
+    # As in Go, a wildcard means both IP versions. A socket of another kind would not join the same group.
+    is_dual = host in {"0.0.0.0", "::"} and socket.has_dualstack_ipv6()  # noqa: S104 - a comparison
+    address = ("::" if is_dual else host, port)
+    family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+    code = ctypes.create_string_buffer(struct.pack("HBBI", _BPF_RETURN, 0, 0, 1))
+    program = struct.pack("HP", 1, ctypes.addressof(code))
+    try:
+        with socket.create_server(
+            address, family=family, reuse_port=True, dualstack_ipv6=is_dual
+        ) as end:
+            end.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_REUSEPORT_CBPF, program)
+    except OSError:
+        return False
+    return True
+
+
 def release_ports(child: int) -> None:
     """Shut down the TCP sockets of a child that is about to be killed. A hung drive can keep it from closing them."""
-    if not hasattr(os, "pidfd_open") or _LIBRARY.prctl(_PR_GET_SECCOMP):
+    if not hasattr(os, "pidfd_open") or has_seccomp():
         return  # A seccomp filter could kill this process for the attempt.
     with suppress(OSError), ExitStack() as stack:
         os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # Fails for a stranger.

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import signal
+import threading
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -12,7 +14,8 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.cluster.etcd import etcd_process, local_member, maintenance
+from objstore import machine
+from objstore.cluster.etcd import etcd_process, local_member, maintenance, member_ports
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
 from objstore.cluster.etcd.membership import list_members
@@ -20,6 +23,7 @@ from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusRepl
 from objstore.cluster.etcd.program import EtcdProgram, find_program
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.etcd.stored_state import read_state
+from objstore.cluster.etcd.version_check import running_versions
 from objstore.membership.control.removal import EtcdMembership
 from objstore.model.errors import InvalidArgument, StorageFull, Unavailable
 from tests.kit.machines.etcd_nodes import EtcdNodes
@@ -56,7 +60,7 @@ def test_a_member_without_its_data_joins_the_others(program, tmp_path, lose):
             lose(cluster, first)
             member = cluster.start(first)
             await member.serving.wait()
-            assert member.part.standing is MemberState.MEMBER
+            assert (await member.part()).standing is MemberState.MEMBER
             await cluster.kill(second)  # from now on the new one is needed
             assert (await patiently(lambda: store.get("a"))).value == b"1"
         client = EtcdClient(cluster.settings)
@@ -327,3 +331,67 @@ def test_another_node_takes_the_place_of_a_dead_member_when_that_is_removed(prog
             await scenario(cluster)
 
     asyncio.run(inside())
+
+
+@pytest.mark.parametrize("minor", MINORS)
+def test_under_seccomp_a_member_starts_beside_a_process_that_cannot_exit(
+    etcd_versions, tmp_path, monkeypatch, minor
+):
+    """A stopped process keeps its listeners, like one on a hung drive. With etcd 3.4, the member waits and says why."""
+    blocked = []
+
+    async def block(process):
+        os.kill(process.pid, signal.SIGSTOP)
+        blocked.append(process)
+
+    async def scenario():
+        program = await find_program(str(etcd_versions[minor].parent))
+        async with EtcdNodes(program, tmp_path, 1) as cluster:
+            (node,) = cluster.nodes
+            member = cluster.start(node)
+            await member.serving.wait()
+            assert not member_ports.MemberPorts(node).options(program.version), "not its process"
+            with monkeypatch.context() as patch:
+                patch.setattr(etcd_process, "_stop", block)
+                member.pid = 0
+                await cluster.kill(node)
+            try:
+                cluster.wipe(node)
+                member = cluster.start(node)
+                if minor == 4:
+                    await until(lambda: "detach that drive" in member.problem)
+                    blocked[0].kill()
+                await member.serving.wait()
+                for url in [node.member_url, node.client_url] * 8:
+                    assert await running_versions([url], cluster.settings.tls)
+            finally:
+                blocked[0].kill()
+                await blocked[0].wait()
+
+    monkeypatch.setattr(machine, "has_seccomp", lambda: True)
+    monkeypatch.setattr("objstore.cluster.etcd.version_check._ASK_S", 30.0)
+    asyncio.run(scenario())
+
+
+def test_the_event_loop_does_not_touch_the_files_of_a_member(program, tmp_path, monkeypatch):
+    threads = set()
+
+    def traced(call, path, *arguments, **options):
+        if str(path).startswith(f"{tmp_path}/"):
+            threads.add(threading.current_thread())
+        return call(path, *arguments, **options)
+
+    async def scenario():
+        async with EtcdNodes(program, tmp_path, 1) as cluster:
+            for _ in ("bootstrap", "restart"):
+                member = cluster.start(*cluster.nodes)
+                with monkeypatch.context() as patch:
+                    for name in ("stat", "open", "scandir", "unlink", "mkdir"):
+                        patch.setattr(os, name, partial(traced, getattr(os, name)))
+                    await member.serving.wait()
+                    assert (await member.part()).has_data
+                await cluster.kill(*cluster.nodes)
+
+    asyncio.run(scenario())
+    assert threads
+    assert threading.current_thread() not in threads

@@ -1,7 +1,7 @@
 """The control store of a cluster node: reads come from a local SQLite mirror of etcd, and writes go to etcd.
 
 Guarantees
-    * A read of a mirrored item takes microseconds and never waits, also while etcd is down and after a restart.
+    * A read of a mirrored item comes from memory and never waits, also while etcd is down and after a restart.
     * An item that the mirror lacks is looked up in etcd, because another node may have just created it.
     * etcd decides every write. A write returns after it reaches the mirror. A failed compare-and-set returns after the
       mirror has the item's current version, unless a peer relayed the request.
@@ -30,13 +30,13 @@ from objstore.cluster.control.lineage import (
     SESSIONS_KEPT,
     ControlDump,
     contains,
-    has_write,
     make_stamp,
     new_session,
     newest_write,
 )
 from objstore.cluster.control.mirror_files import MirrorFiles
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
+from objstore.cluster.control.mirror_rules import check_identity, shares_history
 from objstore.cluster.control.problems import (
     BEHIND,
     ROLLED_BACK,
@@ -44,7 +44,6 @@ from objstore.cluster.control.problems import (
     explained,
     public_error,
 )
-from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import (
     CLUSTER_KEY,
     STATE_BEHIND,
@@ -55,7 +54,6 @@ from objstore.cluster.control.store import (
     Stamp,
 )
 from objstore.model.errors import (
-    ControlStoreUnfit,
     CorruptRecord,
     HistoryForgotten,
     OtherCluster,
@@ -94,7 +92,7 @@ class EtcdMirror:
         on_fatal: Callable[[Exception], None],
         is_rebuilt_if_lost: Callable[[], bool] = bool,
     ) -> None:
-        """`is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
+        """Blocks. `is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
         self.is_rebuilt_if_lost: Final = is_rebuilt_if_lost
         self._source = source
         self._jitter = jitter
@@ -137,11 +135,7 @@ class EtcdMirror:
         return self
 
     async def __aexit__(self, *_exception: object) -> None:
-        self.files.close()
-
-    @property
-    def _reader(self) -> ControlReader:
-        return self.files.reader
+        await self.files.aclose()
 
     @property
     def cluster(self) -> str:
@@ -208,7 +202,7 @@ class EtcdMirror:
     async def move_to(self, path: Path) -> None:
         """Copy the mirror of etcd to the file `path`, and use that file from now on. The `follow` task must not be running.
 
-        If no file is readable, copy the items from etcd instead. Raises `Unavailable` if etcd does not have them either, and
+        If the mirror is damaged, copy the items from etcd instead. Raises `Unavailable` if etcd does not have them either, and
         `apsw.Error` or `OSError` if the new file cannot be written.
         """
 
@@ -218,10 +212,6 @@ class EtcdMirror:
         async with self._writing:
             self._set_state(_CHANGING)
             await self.files.move_to(path, fetch, self._position)
-
-    async def add_copy(self, path: Path) -> None:
-        async with self._writing:
-            await self.files.add_copy(path)
 
     def reconnect(self) -> None:
         """Reconnect to etcd now, and check again that etcd has not lost any change that the local mirror has."""
@@ -272,9 +262,9 @@ class EtcdMirror:
         revision, reloads = after_revision, self._reloads
         while True:
             changed = self._advances.next  # Taken first, so that a change during the read sets it.
-            if reloads != self._reloads or revision > self._reader.revision():
+            if reloads != self._reloads or revision > self.files.reader.revision():
                 raise HistoryForgotten(revision=revision)
-            changes = self._reader.changes(prefix, after_revision=revision)
+            changes = self.files.reader.changes(prefix, after_revision=revision)
             for change in changes:
                 revision = change.revision
                 yield change
@@ -382,11 +372,11 @@ class EtcdMirror:
 
     async def _await_current(self, key: str) -> None:
         """Wait until the mirror has the current version of an item, so that a failed compare-and-set can be retried."""
-        item, known = await self._source.get(key), self._reader.get(key)
+        item, known = await self._source.get(key), self.files.reader.get(key)
         if item is not None:
             await self._until(lambda: self._applied >= item.revision)
         elif known is not None:
-            await self._until(lambda: self._reader.get(key) != known)
+            await self._until(lambda: self.files.reader.get(key) != known)
 
     async def _until(self, is_known: Callable[[], bool]) -> None:
         try:
@@ -412,18 +402,7 @@ class EtcdMirror:
         return Cursor(tuple(self.position), newest_write(self.files.sessions()))
 
     def shares_history(self, cursor: Cursor) -> bool:
-        """Return whether a peer's etcd mirror holds the same state as this one, or an earlier state of the same history.
-
-        `cursor` is the peer's position. This mirror must have the peer's newest write. Both mirrors must also have seen equally
-        many disaster recoveries and rollback repairs of etcd, because those events renumber revisions.
-        """
-        own, other = self.position, Position.of(cursor.position)
-        return (
-            Link.DIVERGED not in {own.link, other.link}
-            and own.generation == other.generation
-            and other.revision > 0
-            and has_write(self.files.sessions(), cursor.newest_write)
-        )
+        return shares_history(self.position, self.files.sessions(), cursor)
 
     async def updates_after(self, cursor: Cursor) -> Update:
         """Return the changes that a peer at `cursor` lacks, or all items if the change history cannot supply them."""
@@ -449,7 +428,7 @@ class EtcdMirror:
             if update.items is None:
                 if Position.of(cursor.position).generation != self._position.generation:
                     raise Unavailable("the mirror was replaced during the request")
-                last = self._reader.revision()
+                last = self.files.reader.revision()
                 if later := [change for change in update.changes if change.revision > last]:
                     self._detach()
                     await self._append(later)
@@ -497,7 +476,8 @@ class EtcdMirror:
             async with self._writing:
                 known = self.files.dump_or_placeholder()
                 found = ControlDump.of(*await self._source.dump())
-                self._check_identity(known, found)
+                is_rebuilding = self.awaits_rebuild and self.is_rebuilt_if_lost()
+                check_identity(known, found, self.fence, is_rebuilding=is_rebuilding)
                 self.problem = None
                 if not contains(found, known):
                     self._link = Link.DIVERGED
@@ -516,27 +496,6 @@ class EtcdMirror:
             attempted.set()
         self.loaded.set()
         return True
-
-    def _check_identity(self, known: ControlDump, found: ControlDump) -> None:
-        is_unfinished = not found.cluster or found.recoveries < self.fence
-        if is_unfinished and self.awaits_rebuild and self.is_rebuilt_if_lost():
-            raise ControlStoreUnfit("the nodes are rebuilding it: wait for that to end")
-        if known.cluster and not found.cluster:
-            raise ControlStoreUnfit(
-                "it has lost this cluster's data: run `objstore-node cluster recover`",
-                own=known.cluster,
-            )
-        if known.cluster not in {"", found.cluster}:
-            raise OtherCluster(
-                "this node's etcd belongs to another cluster",
-                own=known.cluster,
-                found=found.cluster,
-            )
-        if found.recoveries < self.fence:
-            raise ControlStoreUnfit(
-                "it has data from before the last recovery: stop its members, or move its data aside and run "
-                "`objstore-node cluster recover`"
-            )
 
     async def _watch_etcd(self) -> None:
         """Apply the changes from an etcd watch to the mirror, until the connection ends or `_detach` interrupts it."""

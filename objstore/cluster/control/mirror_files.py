@@ -1,4 +1,7 @@
-"""The files of an etcd mirror: the one that serves reads, and copies on other drives.
+"""The files of an etcd mirror: the first one, for which writes wait, and copies on other drives.
+
+Reads come from memory, which gets a change once the first file has it. Only a file that is found damaged at the start is read
+directly, for its intact records, until etcd or a peer replaces its content.
 
 A change is queued for the copies as soon as the first file has it, and so before it is acknowledged. A copy is therefore never
 ahead of that file, and has every acknowledged change once its queue is written. Nothing waits for a copy until it takes over.
@@ -8,50 +11,62 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
+from functools import partial
 from math import inf
 from pathlib import Path
 from time import monotonic
-from typing import Final, TypeVar, cast
+from typing import TypeVar
 
 import apsw
-from msgspec.msgpack import encode
 
 from objstore import timeouts
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.lineage import REPAIRS, SESSIONS, STAMPS, ControlDump
+from objstore.cluster.control.memory_reader import MemoryReader
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
+from objstore.cluster.folder_io import in_folder
 from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten, Unavailable
-from objstore.survey import attempt
 
 __all__ = ["MirrorFiles"]
 
 T = TypeVar("T")
 
-_CACHED_MAX: Final = 128
-_CACHED_BYTES_MAX: Final = 4096
-
 
 class MirrorFiles:
-    """The caller must not run two of the async methods at the same time."""
+    """The constructor and `close` block. Only one of `append`, `replace` and `move_to` may run at a time."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._replica = ControlReplica(str(path.parent), path)
-        self.reader = ControlReader(path)
+        self.reader: MemoryReader | ControlReader
+        try:
+            self.reader = MemoryReader(self._replica.load())
+        except (CorruptRecord, apsw.Error, TypeError, ValueError):
+            self.reader = ControlReader(path)
         self._copies: dict[Path, ControlReplica] = {}
         self._writing_since_s = inf
-        self._reads_copy = False
-        self._results: dict[object, object] | None = None
-        """Small results since the last write, which periodic jobs ask for again. None while the file may be changing."""
 
     def close(self) -> None:
-        self.reader.close()
+        if isinstance(self.reader, ControlReader):
+            self.reader.close()
         for replica in (self._replica, *self._copies.values()):
             replica.close()
+
+    async def aclose(self) -> None:
+        """Like `close`, but a hung drive keeps only its own file open."""
+        if isinstance(self.reader, ControlReader):
+            self.reader.close()
+        for path, replica in {self._path: self._replica, **self._copies}.items():
+            with suppress(TimeoutError):
+                await in_folder(path.parent, replica.close)
+
+    @property
+    def is_stalled(self) -> bool:
+        return monotonic() > self._writing_since_s + timeouts.current.mirror_stall_s
 
     @property
     def has_failed(self) -> bool:
@@ -72,20 +87,12 @@ class MirrorFiles:
         files = {self._path: self._replica, **self._copies}
         return [path for path, replica in files.items() if replica.failure is not None]
 
-    def read(self, query: Callable[[ControlReader], T]) -> T:
-        """Run a query. If the first file's drive has failed, a complete copy serves reads until `move_to`."""
+    def read(self, query: Callable[[MemoryReader | ControlReader], T]) -> T:
         try:
             return query(self.reader)
         # SQLite reports EIO from a read as corruption.
         except (apsw.IOError, apsw.CantOpenError, apsw.CorruptError) as error:
             self._replica.failure = self._replica.failure or error
-            for path, replica in self._copies.items():
-                if replica.is_idle:
-                    with suppress(apsw.Error):
-                        reader = ControlReader(path)
-                        self.reader.close()
-                        self.reader, self._reads_copy = reader, True
-                        return query(reader)
             raise
 
     def dump(self) -> ControlDump:
@@ -98,24 +105,13 @@ class MirrorFiles:
         return "" if item is None else item.value.decode()
 
     def get(self, key: str) -> Item | None:
-        return self._cached(key, lambda reader: reader.get(key))
+        return self.read(lambda reader: reader.get(key))
 
     def revision(self) -> int:
-        return self._cached(None, ControlReader.revision)
+        return self.read(lambda reader: reader.revision())
 
     def items(self, prefix: str, after: str, limit: int) -> Sequence[Item]:
-        name = prefix, after, limit
-        return self._cached(name, lambda reader: reader.list(prefix, after=after, limit=limit))[:]
-
-    def _cached(self, name: object, query: Callable[[ControlReader], T]) -> T:
-        if (results := self._results) is None:
-            return self.read(query)
-        if name in results:
-            return cast("T", results[name])
-        result = self.read(query)
-        if len(results) < _CACHED_MAX and len(encode((name, result))) <= _CACHED_BYTES_MAX:
-            results[name] = result
-        return result
+        return self.read(lambda reader: reader.list(prefix, after=after, limit=limit))
 
     def sessions(self) -> dict[str, int]:
         return {item.key: item.revision for item in self.reader.list(SESSIONS, after="", limit=0)}
@@ -152,29 +148,41 @@ class MirrorFiles:
         return None
 
     async def append(self, changes: Sequence[Change]) -> None:
-        await self._write(lambda replica: replica.append(*changes))
+        def remember() -> None:
+            if isinstance(self.reader, MemoryReader):
+                self.reader.append(changes)
+
+        await self._write(lambda replica: replica.append(*changes), remember)
 
     async def replace(self, dump: ControlDump) -> None:
-        await self._write(lambda replica: replica.load_dump(dump.items, dump.revision))
+        remember = partial(self._remember, dump)
+        await self._write(lambda replica: replica.load_dump(dump.items, dump.revision), remember)
 
-    async def _write(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
-        if self._reads_copy:
-            raise DriveUnavailable("the mirror's drive has failed")
-        self._writing_since_s, self._results = monotonic(), None
+    def _remember(self, dump: ControlDump) -> None:
+        if isinstance(self.reader, ControlReader):
+            self.reader.close()
+        elif self.reader.holds(dump):
+            return
+        self.reader = MemoryReader.of(dump)
+
+    async def _write(
+        self, write: Callable[[ControlReplica], Awaitable[None]], remember: Callable[[], None]
+    ) -> None:
+        def spread() -> None:
+            remember()
+            for replica in self._copies.values():
+                if replica.failure is None:
+                    write(replica)
+
+        self._writing_since_s = monotonic()
         try:
             await write(self._replica)
         except asyncio.CancelledError:
-            self._copy(write)  # The write to the first file goes on too.
+            spread()  # The write to the first file goes on too.
             raise
         finally:
             self._writing_since_s = inf
-        self._results = {}
-        self._copy(write)
-
-    def _copy(self, write: Callable[[ControlReplica], Awaitable[None]]) -> None:
-        for replica in self._copies.values():
-            if replica.failure is None:
-                write(replica)
+        spread()
 
     def keep_copies(self, paths: Collection[Path]) -> list[Path]:
         """Close the copies that are not in `paths` or have failed. Return the paths that have no copy."""
@@ -185,53 +193,34 @@ class MirrorFiles:
 
     async def add_copy(self, path: Path) -> None:
         """Raises `apsw.Error`, `OSError` or `CorruptRecord`. The copy is written in the background."""
+        if isinstance(self.reader, ControlReader):
+            raise CorruptRecord("the mirror is damaged")
+        replica = self._copies[path] = await _open(path)
         known = self.dump()
-        replica = self._copies[path] = await asyncio.to_thread(_open, path)
         replica.load_dump(known.items, known.revision)
 
     async def move_to(
         self, path: Path, fetch: Callable[[], Awaitable[ControlDump]], reached: Position
     ) -> None:
-        """Make `path` the first file. If no file is readable, it gets what `fetch` returns, unless that is before `reached`."""
-        self._results = None
-        known = await self._readable() or _reopened([path, self._path], reached)
-        if known is None:
+        """Make `path` the first file. If the mirror is damaged, it gets what `fetch` returns, unless that is before `reached`."""
+        try:
+            known = self.dump()
+        except (apsw.Error, CorruptRecord) as error:
             known = await fetch()
             if _is_before(known, reached):
-                raise Unavailable("the mirror cannot be read, and etcd lacks some of its changes")
-        is_open = path in self._copies
-        replica = self._copies.pop(path) if is_open else await asyncio.to_thread(_open, path)
+                raise Unavailable(
+                    "the mirror cannot be read, and etcd lacks some of its changes"
+                ) from error
+        replica = self._copies.pop(path, None) or await _open(path)
         try:
-            await replica.load_dump(known.items, known.revision)
-            reader = ControlReader(path)
+            async with asyncio.timeout(timeouts.current.hung_s):
+                await replica.load_dump(known.items, known.revision)
         except BaseException:
-            replica.close()
+            _abandon(replica)
             raise
-        self.reader.close()
+        self._remember(known)
         _abandon(self._replica)
-        self._path, self._replica, self.reader = path, replica, reader
-        self._reads_copy = False
-
-    async def _readable(self) -> ControlDump | None:
-        """Prefer a copy, because the first file is being given up."""
-        for path, replica in self._copies.items():
-            with suppress(DriveUnavailable, TimeoutError, apsw.Error, CorruptRecord):
-                async with asyncio.timeout(timeouts.current.mirror_stall_s):
-                    await replica.flush()
-                with closing(ControlReader(path)) as reader:
-                    return _dump(reader)
-        with suppress(apsw.Error, CorruptRecord):
-            return self.dump()
-        return None
-
-
-def _reopened(paths: Sequence[Path], reached: Position) -> ControlDump | None:
-    """Read a file whose drive has failed and returned, if it is still complete."""
-    for path in paths:
-        with suppress(apsw.Error, CorruptRecord, OSError), closing(ControlReader(path)) as reader:
-            if reached.revision and not _is_before(found := _dump(reader), reached):
-                return found
-    return None
+        self._path, self._replica = path, replica
 
 
 def _is_before(dump: ControlDump, reached: Position) -> bool:
@@ -242,7 +231,7 @@ def _is_before(dump: ControlDump, reached: Position) -> bool:
     return (dump.recoveries, repairs, dump.revision) < reached.order
 
 
-def _dump(reader: ControlReader) -> ControlDump:
+def _dump(reader: MemoryReader | ControlReader) -> ControlDump:
     while True:
         revision = reader.revision()
         items = reader.list("", after="", limit=0)
@@ -250,10 +239,14 @@ def _dump(reader: ControlReader) -> ControlDump:
             return ControlDump.of(revision, items)
 
 
-def _open(path: Path) -> ControlReplica:
+async def _open(path: Path) -> ControlReplica:
+    return await in_folder(path.parent, partial(_open_file, path), undo=_abandon)
+
+
+def _open_file(path: Path) -> ControlReplica:
     """Open a file that is about to be overwritten. A damaged one is replaced."""
     try:
-        return attempt(path, lambda: ControlReplica(str(path.parent), path), ControlReplica.close)
+        return ControlReplica(str(path.parent), path)
     except (apsw.CorruptError, apsw.NotADBError):
         for suffix in ("", "-wal", "-shm"):
             Path(f"{path}{suffix}").unlink(missing_ok=True)

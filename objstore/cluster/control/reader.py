@@ -18,6 +18,7 @@ from objstore.sqlite.file import open_reader
 __all__ = [
     "CACHE_KIB",
     "DUMP_KEY",
+    "KEY_END",
     "WATCH_ROWS_MAX",
     "ControlReader",
     "digest_of",
@@ -27,7 +28,7 @@ __all__ = [
 
 CACHE_KIB: Final = 2 * 1024
 WATCH_ROWS_MAX: Final = 1_000
-_KEY_END: Final = "\x7f"
+KEY_END: Final = "\x7f"
 """A character that sorts after every character of a key (printable ASCII). It is the upper bound of prefix scans."""
 
 DUMP_KEY: Final = ""
@@ -59,7 +60,7 @@ class ControlReader:
         rows: Iterable[Any] = self._connection.execute(
             "SELECT key, value, revision, digest FROM items "
             "WHERE key>=? AND key>? AND key<? ORDER BY key LIMIT ?",
-            (prefix, after, prefix + _KEY_END, limit or -1),
+            (prefix, after, prefix + KEY_END, limit or -1),
         ).fetchall()
         return [verified_item(*row) for row in rows]
 
@@ -73,7 +74,7 @@ class ControlReader:
         rows: Iterable[Any] = self._connection.execute(
             "SELECT revision, key, value, digest FROM changes "
             "WHERE revision>? AND key>=? AND key<? ORDER BY revision LIMIT ?",
-            (after_revision, prefix, prefix + _KEY_END, WATCH_ROWS_MAX),
+            (after_revision, prefix, prefix + KEY_END, WATCH_ROWS_MAX),
         ).fetchall()
         return [verified_change(*row) for row in rows]
 
@@ -85,7 +86,7 @@ class ControlReader:
         last: int | None = self._connection.execute(
             "SELECT revision FROM changes WHERE revision>? AND (key=? OR key>=? AND key<?) "
             "ORDER BY revision DESC LIMIT 1",
-            (after_revision, DUMP_KEY, prefix, prefix + _KEY_END),
+            (after_revision, DUMP_KEY, prefix, prefix + KEY_END),
         ).get
         return last or 0
 

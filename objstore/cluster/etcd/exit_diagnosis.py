@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import errno
 import mmap
-import socket
 import tempfile
 from collections import deque
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -112,17 +110,8 @@ class FailedStarts:
         self._count, self._was_rebuilt = 0, True
 
 
-def host_problem(directory: Path, host: str, ports: Iterable[int]) -> str:
-    """Return why etcd cannot run on this machine (a busy port, a full or read-only drive), or an empty string.
-
-    This call blocks. etcd must be stopped, because the check binds its ports.
-    """
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    for port in ports:
-        try:
-            socket.create_server((host, port), family=family).close()
-        except OSError as error:
-            return f"port {port} cannot be used: {error.strerror}"
+def host_problem(directory: Path) -> str:
+    """Return why etcd cannot run in a directory, such as a full or read-only drive, or an empty string. Blocks."""
     try:
         if space_of(directory).free_bytes < FREE_BYTES_MIN:
             return f"{directory} has less than {FREE_BYTES_MIN // MIB} MiB free"

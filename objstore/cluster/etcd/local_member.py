@@ -18,15 +18,16 @@ A process that exits is restarted with backoff. A failure here never stops the n
 from __future__ import annotations
 
 import asyncio
+import os
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
-import aiofiles.os
 import structlog
 
 from objstore import timeouts
@@ -35,7 +36,6 @@ from objstore.cluster.etcd.ballast import hold_ballast, release_ballast_if_full
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.etcd_process import (
     MemberCredentials,
-    listen_host,
     member_options,
     read_log,
     running_etcd,
@@ -53,7 +53,8 @@ from objstore.cluster.etcd.initial_members import (
     is_lost,
     next_step,
 )
-from objstore.cluster.etcd.member_files import MemberFiles
+from objstore.cluster.etcd.member_files import MemberFiles, MemberSummary
+from objstore.cluster.etcd.member_ports import MemberPorts
 from objstore.cluster.etcd.membership import (
     add_learner,
     correct_address,
@@ -70,10 +71,13 @@ from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.stored_state import StoredMember, StoredState, read_state
 from objstore.cluster.etcd.version_check import founding_problem, running_versions, version_problem
+from objstore.cluster.folder_io import in_folder
 from objstore.model.errors import ControlStoreUnfit, ObjstoreError, Unavailable
 from objstore.tasks import background, wait_for_event
 
 __all__ = ["KnownCluster", "LocalMember", "Reports"]
+
+T = TypeVar("T")
 
 _CHECK_S: Final = 5.0
 _CHECKS_PER_BALLAST: Final = 6
@@ -143,7 +147,7 @@ class KnownCluster(Protocol):
 class LocalMember:
     """Supervises this node's etcd process. The process runs only while the `run` coroutine does."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keyword arguments
         self,
         directory: Path,
         nodes: Sequence[NodeAddress],
@@ -152,6 +156,7 @@ class LocalMember:
         program: EtcdProgram,
         proof: MemberCredentials,
         knowledge: KnownCluster,
+        ports: MemberPorts,
     ) -> None:
         """`own` is this node's address, `proof` holds its TLS credentials, and `knowledge` is its local view of the cluster.
 
@@ -161,6 +166,7 @@ class LocalMember:
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
         self._own = own
+        self._ports = ports
         self._program = program
         self._credentials = proof
         self._cluster = knowledge
@@ -182,20 +188,21 @@ class LocalMember:
         self.serving = asyncio.Event()
         """Set when the etcd process has served its first quorum read, and cleared when the process exits."""
 
-    @property
-    def part(self) -> MemberReport:
-        """The state of this node's etcd member, as it is reported to other nodes."""
-        has_data = self._files.has_data()
-        is_known = has_data or self._cluster.has_cluster()
+    async def part(self) -> MemberReport:
+        """Return the state of this node's etcd member, as it is reported to other nodes. Raises `OSError`."""
+        found = MemberSummary(self._generation, has_data=True)
+        if not self.serving.is_set():
+            found = await self._on_drive(self._files.summary)
+        is_known = found.has_data or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
         return MemberReport(
-            MemberState.FOUNDING if self._files.is_bootstrapping else standing,
+            MemberState.FOUNDING if found.is_bootstrapping else standing,
             initial_cluster_option(self._nodes),
-            self._files.generation() or 0,
+            found.generation or 0,
             is_serving=self.serving.is_set(),
             has_program=not self.problem,
             version=self._program.version,
-            has_data=has_data,
+            has_data=found.has_data,
             is_joining=self._is_joining,
         )
 
@@ -239,6 +246,9 @@ class LocalMember:
         else:
             self._warn("etcd_cannot_join", str(error))
 
+    async def _on_drive(self, work: Callable[..., T], *arguments: object) -> T:
+        return await in_folder(self._files.directory, partial(work, *arguments))
+
     # --- before a start
 
     async def _start_options(self) -> list[str] | None:
@@ -253,21 +263,23 @@ class LocalMember:
             return None
         if self._failures.suspects_data:
             await self._give_up_data()
-        if not (files.has_data() or files.is_bootstrapping):
+        found = await self._on_drive(files.summary)
+        if not (found.has_data or found.is_bootstrapping):
             return await self._first_start()
-        known = files.generation()
+        known = found.generation
         if known is None:
             known = await self._cluster.recoveries()
         self._generation, reports = known, await self._reports()
-        if await self._is_obsolete(reports):
+        if await self._is_obsolete(found, reports):
             self._warn("etcd_was_removed", str(self._own))
-            files.set_aside()
+            await self._on_drive(files.set_aside)
             return await self._first_start()
-        stored = await asyncio.to_thread(read_state, files.data)
+        read = partial(read_state, files.data)  # Reports need not wait for this long read.
+        stored = await in_folder(files.data, read, limit_s=maintenance.CALL_S)
         if not await self._fits(stored.members, reports, stored):
             return None
-        self._is_joining = files.is_joining
-        return [] if files.has_data() else files.bootstrap_options()
+        self._is_joining = found.is_joining
+        return [] if found.has_data else await self._on_drive(files.bootstrap_options)
 
     def _is_outnumbered(self) -> bool:
         return 2 * len(self._cluster.foreign_nodes()) > len(self._nodes)
@@ -292,13 +304,13 @@ class LocalMember:
         step = next_step(self._nodes, reports)
         self._generation = max(part.recoveries for part in reports.values())
         if step is StartAction.JOIN:
-            is_there = await aiofiles.os.path.isdir(self._files.directory)
+            is_there = await self._on_drive(os.path.isdir, self._files.directory)
             return await self._join(reports) if is_there else None
         if step is StartAction.BOOTSTRAP:
             if await self._has_program():
                 others = [reports[n].version for n in first_members(self._nodes) if n != self._own]
                 if self._accept_version(founding_problem(self._program.version, others)):
-                    return self._files.begin_bootstrap(founding)
+                    return await self._on_drive(self._files.begin_bootstrap, founding)
         elif step is StartAction.COMPARE:
             others = [str(node) for node, part in reports.items() if part.founding != founding]
             self._warn("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
@@ -309,7 +321,7 @@ class LocalMember:
 
     async def _reports(self) -> Reports:
         others = [node for node in self._nodes if node != self._own]
-        own = replace(self.part, recoveries=await self._cluster.recoveries())
+        own = replace(await self.part(), recoveries=await self._cluster.recoveries())
         return {self._own: own, **await self._cluster.parts(others)}
 
     async def _has_program(self) -> bool:
@@ -327,7 +339,7 @@ class LocalMember:
         """Return whether the installed etcd may start beside these members."""
         if not await self._has_program():
             return False
-        known = {self._own.member_url, self._files.address()}
+        known = {self._own.member_url, await self._on_drive(self._files.address)}
         listed = {url for each in members for url in each.urls} - known
         installed = {node.member_url: part.version for node, part in reports.items()}
         asked = (listed | installed.keys()) - known
@@ -358,24 +370,24 @@ class LocalMember:
             await quorum_read(client)
             if own := entry_of(await list_members(client), self._own):
                 await remove_member(client, own)
-            self._files.set_aside()
+            await self._on_drive(self._files.set_aside)
             self._failures.note_rebuilt()
             _log.warning("etcd_member_rebuilt", old_data=str(self._files.lost))
 
-    async def _is_obsolete(self, reports: Reports) -> bool:
+    async def _is_obsolete(self, found: MemberSummary, reports: Reports) -> bool:
         """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
         newest = max(self._cluster.fence(), *(part.recoveries for part in reports.values()))
         if newest > self._generation:
             return True
-        if not self._files.has_data():
+        if not found.has_data:
             return False
-        return (self._has_exited or self._files.is_joining) and not await self._is_listed()
+        return (self._has_exited or found.is_joining) and not await self._is_listed()
 
     async def _is_listed(self) -> bool:
         """Return whether this node is still in etcd's member list. Return True if no other member is reachable."""
         if len(self._nodes) == 1:
             return True
-        known = {self._own.member_url, self._files.address()}
+        known = {self._own.member_url, await self._on_drive(self._files.address)}
         with suppress(Unavailable), self._others() as client:
             return any(known.intersection(each.urls) for each in await list_members(client))
         return True
@@ -388,9 +400,8 @@ class LocalMember:
         urls, tls = [node.client_url for node in nodes], self._credentials.client_context
         return closing(EtcdClient(EtcdSettings(urls, "objstore/", tls=tls, call_s=call_s)))
 
-    def _host_problem(self) -> str:
-        ports = [self._own.port + offset for offset in (CLIENT_OFFSET, MEMBER_OFFSET)]
-        return host_problem(self._files.directory, listen_host(self._own).strip("[]"), ports)
+    async def _host_problem(self) -> str:
+        return self._ports.claim() or await self._on_drive(host_problem, self._files.directory)
 
     # --- joining
 
@@ -406,12 +417,13 @@ class LocalMember:
             members = await list_members(client)
             if not await self._fits(members, reports, StoredState()):
                 return None
-            if problem := await asyncio.to_thread(self._host_problem):
+            if problem := await self._host_problem():
                 self._fail("etcd_cannot_join", problem)
                 return None
             self._is_joining = True
             await remove_abandoned_learners(client, self._cluster.parts)
-            return self._files.begin_joining(await add_learner(client, self._own), self._generation)
+            listed = await add_learner(client, self._own)
+            return await self._on_drive(self._files.begin_joining, listed, self._generation)
 
     async def _finish_join(self) -> bool:
         """Wait until the learner has caught up, and promote it. Return False if it must be removed instead."""
@@ -463,16 +475,18 @@ class LocalMember:
             if own is not None and own.is_learner:
                 await remove_member(client, own)
             if own is None or own.is_learner:
-                self._files.set_aside()
+                await self._on_drive(self._files.set_aside)
                 self._failures = FailedStarts()  # No data is left that could be damaged.
 
     # --- while etcd runs
 
     async def _run_once(self, start: list[str]) -> None:
-        await asyncio.to_thread(release_ballast_if_full, self._files.directory)
+        release = partial(release_ballast_if_full, self._files.directory)
+        await in_folder(self._files.data, release, limit_s=maintenance.CALL_S)
         clock = asyncio.get_running_loop().time
         started_s, diagnosis, is_wanted = clock(), ExitDiagnosis(), True
-        options = [*member_options(self._own, self._files.data), *start]
+        options = await self._on_drive(member_options, self._own, self._files.data)
+        options += [*start, *self._ports.options(self._program.version)]
 
         async def watch() -> None:
             nonlocal is_wanted
@@ -494,6 +508,7 @@ class LocalMember:
         try:
             async with running_etcd(self._program, options, self._credentials) as process:
                 self.pid = process.pid
+                self._ports.note_start(process)
                 async with background(watch, watch_generation):
                     await read_log(process, diagnosis)
         finally:
@@ -510,14 +525,14 @@ class LocalMember:
         if ran_s >= STEADY_S:
             self._retry_s = RETRY_MIN_S
         self._has_exited = True
-        problem = await asyncio.to_thread(self._host_problem)
+        problem = await self._host_problem()
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
         self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
         if diagnosis.is_removed:
             # The member list cannot show this if a member on other volumes has taken the same address.
             self._warn("etcd_was_removed", str(self._own))
-            self._files.set_aside()
+            await self._on_drive(self._files.set_aside)
         if problem or self._is_joining:
             self.problem = problem or "etcd exits when it joins: see `etcd_ended` in the log"
 
@@ -534,12 +549,12 @@ class LocalMember:
             self._client([self._own], maintenance.CALL_S) as patient,
         ):
             while True:
-                with suppress(Unavailable):
+                with suppress(Unavailable, TimeoutError):
                     await quorum_read(client)
                     await correct_address(client, self._own)
+                    await self._on_drive(self._files.record_served, self._generation)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
-            self._files.record_served(self._generation)
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
@@ -549,7 +564,8 @@ class LocalMember:
                     await upkeep.check()
                 await asyncio.sleep(_CHECK_S)
                 if checks % _CHECKS_PER_BALLAST == 0:
-                    await asyncio.to_thread(hold_ballast, directory)
+                    with suppress(TimeoutError):
+                        await in_folder(self._files.data, partial(hold_ballast, directory))
                 with suppress(Unavailable):
                     await correct_address(client, self._own)
 

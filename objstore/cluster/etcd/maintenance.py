@@ -5,7 +5,6 @@ etcd compacts its history once an hour, but never shrinks its file, and keeps an
 
 from __future__ import annotations
 
-import asyncio
 import random
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ import structlog
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.membership import quorum_read, step_down
 from objstore.cluster.etcd.messages import AlarmsReply, DeleteReply, StatusReply
+from objstore.cluster.folder_io import in_folder
 from objstore.free_space import space_of
 from objstore.model.errors import HistoryForgotten
 from objstore.model.limits import MIB
@@ -76,7 +76,7 @@ class Maintenance:
 
     async def _defragment(self, status: StatusReply, *, is_full: bool) -> None:
         """Rewrite the database, unless the drive has no room for a second file: etcd would exit."""
-        usage = await asyncio.to_thread(space_of, self._directory)
+        usage = await in_folder(self._directory, lambda: space_of(self._directory))
         if usage.free_bytes < 2 * status.used_bytes:
             return
         if not is_full:

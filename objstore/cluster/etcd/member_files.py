@@ -17,12 +17,12 @@ import os
 from contextlib import suppress
 from pathlib import Path
 from shutil import rmtree
-from typing import Final
+from typing import Final, NamedTuple
 
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.sqlite.file import sync_directory
 
-__all__ = ["MemberFiles", "has_member_data", "read_fence", "write_fence"]
+__all__ = ["MemberFiles", "MemberSummary", "has_member_data", "read_fence", "write_fence"]
 
 _TOKEN: Final = "\nobjstore-"  # noqa: S105 - part of the name of an etcd cluster
 
@@ -41,6 +41,15 @@ def read_fence(directory: Path) -> int:
 
 def write_fence(directory: Path, recoveries: int) -> None:
     _write(directory / "recoveries", str(recoveries))
+
+
+class MemberSummary(NamedTuple):
+    """What `MemberFiles` showed at one moment."""
+
+    generation: int | None
+    has_data: bool
+    is_bootstrapping: bool = False
+    is_joining: bool = False
 
 
 class MemberFiles:
@@ -70,6 +79,11 @@ class MemberFiles:
     def has_served(self) -> bool:
         """Whether the member has served a quorum read since it bootstrapped or joined."""
         return not (self._bootstrap.exists() or self._joining.exists())
+
+    def summary(self) -> MemberSummary:
+        return MemberSummary(
+            self.generation(), self.has_data(), self.is_bootstrapping, self.is_joining
+        )
 
     def has_data(self) -> bool:
         return has_member_data(self.directory)

@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -68,6 +67,8 @@ class EtcdSettings:
     """The maximum number of concurrent etcd requests, not counting watches. Further requests queue until their timeout."""
 
 
+_reported_versions: Final[set[str]] = set()
+"""An old version is reported once per process, whatever the number of servers and clients."""
 _log = structlog.get_logger("objstore.etcd")
 
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
@@ -179,17 +180,9 @@ class ServerPool:
                 "this server belongs to a different etcd cluster than the one in use", endpoint=url
             )
         self._checked.add(url)
-        _warn_if_old(url, version)
-
-
-@cache
-def _warn_if_old(url: str, version: str) -> None:
-    """Log a warning if the server's etcd version has a known bug.
-
-    Each server is reported once per process instead of once per client, because some clients live for a single call.
-    """
-    if fault := known_fault(version):
-        _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
+        if (fault := known_fault(version)) and version not in _reported_versions:
+            _reported_versions.add(version)
+            _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 
 
 def parse_endpoint(url: str) -> Endpoint:

@@ -7,18 +7,23 @@ when its etcd has caught up as a learner. A marker file tells it from a node tha
 from __future__ import annotations
 
 import asyncio
+import os
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-import aiofiles.os
 import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.folder_io import in_folder
 from objstore.cluster.nodes import NEW, NodeRecord, list_nodes, record_node
 from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings
+from objstore.survey import attempt
 
 __all__ = ["Admission"]
 
@@ -46,13 +51,22 @@ class Admission:
         is_small = sum(record.is_data_node for record in nodes.values()) < _SMALL_CLUSTER
         if not (is_new and is_small and await self._control.list(FOUNDED, limit=1)):
             return False
-        await aiofiles.os.makedirs(self._marker.parent, 0o700, exist_ok=True)
-        await asyncio.to_thread(self._marker.touch)
+        await asyncio.to_thread(attempt, self._marker, self._mark)
         return True
 
+    def _mark(self) -> None:
+        self._marker.parent.mkdir(0o700, parents=True, exist_ok=True)
+        self._marker.touch()
+
+    async def _is_marked(self) -> bool:
+        return await in_folder(self._marker.parent, partial(os.path.exists, self._marker))
+
     async def is_pending(self) -> bool:
-        if not await aiofiles.os.path.exists(self._marker):
-            return False
+        with suppress(TimeoutError):
+            return await self._is_new() and await self._is_marked()
+        return False
+
+    async def _is_new(self) -> bool:
         record = (await list_nodes(self._control)).get(self._node)
         return record is not None and record.out == NEW
 
@@ -62,8 +76,12 @@ class Admission:
         def admitted(record: NodeRecord) -> NodeRecord:
             return msgspec.structs.replace(record, out="") if record.out == NEW else record
 
-        if await aiofiles.os.path.exists(self._marker):
-            await record_node(self._control, self._node, admitted)
-            await open_rings(self._control, ())
-            await aiofiles.os.unlink(self._marker)
-            _log.info("node_admitted")
+        try:
+            if await self._is_marked():
+                await record_node(self._control, self._node, admitted)
+                await open_rings(self._control, ())
+                await in_folder(self._marker.parent, self._marker.unlink)
+                _log.info("node_admitted")
+        except TimeoutError as error:
+            if await self._is_new():  # Otherwise the member may just have left that drive.
+                raise Unavailable("the drive with the admission marker does not respond") from error

@@ -119,7 +119,10 @@ class AutoRebuild:
         """Return whether the nodes would rebuild etcd if its members lost their drives now."""
         if not self._setting.is_on():
             return False
-        reports = await self._collect()
+        try:
+            reports = await self._collect()
+        except Unavailable:  # The drive of this node's member hangs.
+            return False
         return not decide(reports, await self._view(reports, None)).needed
 
     async def run(self) -> None:
@@ -171,6 +174,8 @@ class AutoRebuild:
         return known - online - {peers.roster.node_id}
 
     async def _evidence(self) -> Evidence:
+        # These wait for the drive. All that follows is read at one moment.
+        has_space, member = await self._node.home.has_space(), await self._node.part()
         control, heartbeats = self._control, self._peers.watch.heartbeats
         counts, recoveries, voters = self._settled
         founders, mirrored = self._recovery.founders, control.position.recoveries
@@ -182,7 +187,7 @@ class AutoRebuild:
         records = (await list_nodes(control)).values()
         return Evidence(
             node_id=self._peers.roster.node_id,
-            member=await self._node.part(),
+            member=member,
             position=tuple(control.position),
             fence=control.fence,
             nodes=tuple(r for r in records if r.has_drives and r.address and r.out != REMOVED),
@@ -192,7 +197,7 @@ class AutoRebuild:
             unsettled=tuple(node for node in heartbeats if node not in settled),
             voters=voters,
             founders=tuple(sorted({at for number, at in founders.items() if number > mirrored})),
-            has_space=self._node.home.has_space(),
+            has_space=has_space,
             is_open=self._node.home.is_open,
         )
 

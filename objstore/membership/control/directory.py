@@ -1,6 +1,6 @@
 """The placement of a node's etcd mirror and etcd member on its drives.
 
-The mirror is read from one drive, and copied to up to four others. If that drive fails or hangs, a copy takes over. Without any
+The mirror is written to one drive, and copied to up to four others. If that drive fails or hangs, a copy takes over. Without any
 drive the mirror continues in a temporary folder, so that the node still serves the data of other nodes.
 
 The member has its data on one drive. If that fails or hangs, the member starts without data on another one, and joins etcd again.
@@ -20,15 +20,17 @@ from math import inf
 from pathlib import Path
 from shutil import disk_usage
 from time import monotonic
-from typing import Final, Protocol, Self
+from typing import Final, Protocol, Self, TypeVar
 
 import apsw
 import structlog
 
+from objstore import timeouts
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
 from objstore.cluster.etcd.member_files import write_fence
+from objstore.cluster.folder_io import in_folder
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectory
 from objstore.drives.startup_plan import OUTDATED
@@ -37,10 +39,11 @@ from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.limits import MIB
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.survey import attempt
 from objstore.tasks import TaskScope, until_tick, wait_for_event
 
 __all__ = ["MIRROR_COPIES", "ControlDirectory", "Member", "control_task", "mirror_file"]
+
+T = TypeVar("T")
 
 MIRROR_COPIES: Final = 5
 """The most drives of a node that hold its mirror. No erasure code survives the loss of more."""
@@ -50,6 +53,8 @@ REST_S: Final = 60.0
 """How long a drive that is in service is avoided after the mirror could not be written to it."""
 _CHECK_S: Final = 2.0
 _RETRY_S: Final = 0.5
+_PROBE_S: Final = 3.0
+"""The placement of the member waits only this long for a drive, because the mirror may have to leave it."""
 _EXHAUSTED_BYTES: Final = 4 * MIB
 
 _log = structlog.get_logger("objstore.cluster")
@@ -151,9 +156,12 @@ class ControlDirectory:
         """Whether the member's drive is in service. A new member that stopped at once could cost etcd its quorum."""
         return self._member_at in (self._drives or {}).values()
 
-    def has_space(self) -> bool:
+    async def has_space(self) -> bool:
         """Return whether a new member could start on the member's drive."""
-        return self._member_at is not None and _free(self._member_at) >= FREE_BYTES_MIN
+        return (
+            self._member_at is not None
+            and await _probe(_free, self._member_at, default=0) >= FREE_BYTES_MIN
+        )
 
     async def open(self, directories: Sequence[DataDirectory]) -> None:
         """Begin to use the drives that are in service."""
@@ -178,14 +186,14 @@ class ControlDirectory:
             return
         self._drives.pop(instead_of, None)
         if path.parent in self._outdated and (
-            name == instead_of or not await asyncio.to_thread(has_member, path.parent)
+            name == instead_of or not await _probe(has_member, path.parent, default=True)
         ):
             self._outdated = []  # Another disk has taken the place of the copy.
         await self._place()  # Close the files of the drive that was there before.
         self._drives[name] = path.parent
         self._resting.pop(path.parent, None)
         self._checked.discard(path.parent)
-        if self._member_at is None and not await asyncio.to_thread(has_member, path.parent):
+        if self._member_at is None and not await _probe(has_member, path.parent, default=True):
             # Joining takes etcd's majority away for a moment, and the drive's return has to be recorded first.
             self._join_at_s = monotonic() + JOIN_S
         await self._place()
@@ -208,10 +216,10 @@ class ControlDirectory:
                     return False
                 await self._member.kill()
                 drives = await self._working_drives()
-                await asyncio.to_thread(_store_fence, drives, recoveries)
-                await asyncio.to_thread(prepare, folder)
+                await _store_fence(drives, recoveries)
+                await in_folder(folder, partial(prepare, folder), limit_s=timeouts.current.hung_s)
                 # The member of a new node is in a directory that is not formatted yet.
-                return bool(drives) or await asyncio.to_thread(folder.parent.is_dir)
+                return bool(drives) or await in_folder(folder, folder.parent.is_dir)
             finally:
                 self._following.begin()
                 self._join_at_s = 0.0
@@ -267,7 +275,7 @@ class ControlDirectory:
     async def _place_member(self, drives: Sequence[Path]) -> None:
         if self._member is None:
             return
-        wanted = await asyncio.to_thread(self._choose, self._member, drives)
+        wanted = await self._choose(self._member, drives)
         if wanted != self._member_at:
             await self._member.kill()
             _log.warning("etcd_member_moved", old=str(self._member_at), new=str(wanted))
@@ -275,32 +283,31 @@ class ControlDirectory:
             self._member_at, self.moved_at_s = wanted, monotonic()
             self.control.changes.notify()
 
-    def _choose(self, member: Member, drives: Sequence[Path]) -> Path | None:
-        """Return the directory for the member, and prepare it. Blocks."""
+    async def _choose(self, member: Member, drives: Sequence[Path]) -> Path | None:
+        """Return the directory for the member, and prepare it. A drive that responds late is no reason to move."""
+
+        def set_aside(directory: Path) -> None:
+            member.set_aside(directory / ETCD_FOLDER)
+
         current = self._member_at if self._member_at in drives else None
         for other in sorted(set(drives) - self._checked - {current}):
-            with suppress(OSError):
-                if has_member(other) and not (current and has_member(current)):
-                    return other
-                if has_member(other) and member.is_serving:
-                    member.set_aside(other / ETCD_FOLDER)
-                if not has_member(other):
-                    self._checked.add(other)
-        # Giving up intact data could cost etcd its quorum.
-        is_cramped = (
-            current is not None
-            and self.control.is_rebuilt_if_lost()
-            and _free(current) < _EXHAUSTED_BYTES
-        )
-        if current is None or is_cramped:
-            roomy = [other for other in drives if _free(other) > 2 * FREE_BYTES_MIN]
-            if current is not None and roomy:
-                with suppress(OSError):
-                    member.set_aside(current / ETCD_FOLDER)
-            current = next(iter(roomy), current) or next(iter(drives), None)
+            has_data = await _probe(has_member, other, default=None)
+            if has_data is False:
+                self._checked.add(other)
+            elif has_data and not (current and await _probe(has_member, current, default=True)):
+                return other
+            elif has_data and member.is_serving:
+                await _probe(set_aside, other, default=None)
         if current is not None:
-            with suppress(OSError):  # The monitor takes a failed drive away.
-                _make_member_folder(current)
+            is_cramped = await _probe(_prepare, current, default=inf) < _EXHAUSTED_BYTES
+            # Giving up intact data could cost etcd its quorum.
+            if not (is_cramped and self.control.is_rebuilt_if_lost()):
+                return current
+        roomy = [at for at in drives if await _probe(_free, at, default=0) > 2 * FREE_BYTES_MIN]
+        if current is not None and roomy:
+            await _probe(set_aside, current, default=None)
+        if current := next(iter(roomy), current) or next(iter(drives), None):
+            await _probe(_make_member_folder, current, default=None)
         return current
 
     async def _place_mirror(self, drives: Sequence[Path]) -> None:
@@ -326,15 +333,23 @@ class ControlDirectory:
         elif self._mirror_at is not None and (successor := self.control.files.successor(avoided)):
             self._resting[self._mirror_at] = now_s + REST_S
             await self._move_mirror(successor.parents[1])
+        elif self._mirror_at is not None and self._blocks_start():
+            self._resting[self._mirror_at] = now_s + REST_S
+            await self._move_mirror(None)
         copies = [d for d in usable if d != self._mirror_at and d not in self._resting]
         wanted = {d / FOLDER / CONTROL_FILE_NAME: d for d in copies[: MIRROR_COPIES - 1]}
         for path in self.control.files.keep_copies(wanted):
             try:
-                await self.control.add_copy(await asyncio.to_thread(_mirror_on_drive, wanted[path]))
+                await self.control.files.add_copy(await _mirror_path(wanted[path]))
             except (ObjstoreError, apsw.Error, OSError):
                 self._resting[wanted[path]] = now_s + REST_S
         for directory in rested:
             self._resting.pop(directory, None)
+
+    def _blocks_start(self) -> bool:
+        """The mirror has no copies before the drives are open, and opening them needs a current mirror."""
+        has_others = any(directory != self._mirror_at for directory in self._mounted)
+        return self._drives is None and has_others and self.control.files.is_stalled
 
     async def _move_mirror(self, directory: Path | None) -> None:
         temporary = None if directory else await asyncio.to_thread(ScratchFolder)
@@ -343,7 +358,7 @@ class ControlDirectory:
             if temporary is not None:
                 await self.control.move_to(await asyncio.to_thread(mirror_file, temporary.path))
             elif directory is not None:
-                await self.control.move_to(await asyncio.to_thread(_mirror_on_drive, directory))
+                await self.control.move_to(await _mirror_path(directory))
         except (ObjstoreError, apsw.Error, OSError) as error:
             if directory is not None or not self._is_stuck:
                 _log.warning("control_cannot_leave", folder=str(self._mirror_at), cause=str(error))
@@ -369,10 +384,21 @@ class ControlDirectory:
             temporary.close()
 
 
+async def _probe(work: Callable[[Path], T], directory: Path, *, default: T) -> T:
+    """Return `default` if the drive fails or is late. The monitor takes a failed drive away."""
+    with suppress(OSError):
+        return await in_folder(directory / ETCD_FOLDER, partial(work, directory), limit_s=_PROBE_S)
+    return default
+
+
+async def _mirror_path(directory: Path) -> Path:
+    return await in_folder(directory / FOLDER, partial(_mirror_on_drive, directory))
+
+
 def _mirror_on_drive(directory: Path) -> Path:
     """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
     (directory / IDENTITY_NAME).stat()
-    return attempt(directory, partial(mirror_file, directory))
+    return mirror_file(directory)
 
 
 def _make_member_folder(directory: Path) -> None:
@@ -381,13 +407,24 @@ def _make_member_folder(directory: Path) -> None:
         (directory / ETCD_FOLDER).mkdir(0o700, exist_ok=True)
 
 
-def _store_fence(drives: Collection[Path], recoveries: int) -> None:
+def _prepare(directory: Path) -> float:
+    """Create the member's folder if it is missing, and return the free space."""
+    with suppress(OSError):
+        _make_member_folder(directory)
+    return _free(directory)
+
+
+async def _store_fence(drives: Collection[Path], recoveries: int) -> None:
     """Write the number to all drives, because any of them may fail next. Raises `OSError` if none takes it."""
+
+    def store(directory: Path) -> None:
+        _make_member_folder(directory)
+        write_fence(directory / ETCD_FOLDER, recoveries)
+
     errors = []
     for directory in drives:
         try:
-            _make_member_folder(directory)
-            write_fence(directory / ETCD_FOLDER, recoveries)
+            await in_folder(directory / ETCD_FOLDER, partial(store, directory))
         except OSError as error:
             errors.append(error)
     if errors and len(errors) == len(drives):

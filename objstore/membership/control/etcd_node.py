@@ -30,6 +30,7 @@ from objstore.cluster.etcd.initial_members import (
 from objstore.cluster.etcd.local_member import LocalMember, Reports
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.member_plan import MemberPlan
+from objstore.cluster.etcd.member_ports import MemberPorts
 from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_learners
 from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
@@ -53,7 +54,7 @@ from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control.admission import Admission
 from objstore.membership.control.directory import ControlDirectory, Member, control_task
-from objstore.membership.control.location import ControlLocation, has_member
+from objstore.membership.control.location import ControlLocation, has_member, unless_hung
 from objstore.membership.control.rebuild import Seat
 from objstore.membership.control.removal import node_address
 from objstore.membership.health.diagnosis import Problem
@@ -98,7 +99,9 @@ async def needed_program(
         return await find_program()
     except ControlStoreUnfit as error:
         own = node_address(roster.address)
-        if directory is not None and await asyncio.to_thread(has_member, directory):
+        if directory is not None and await asyncio.to_thread(
+            unless_hung, has_member, directory, default=True
+        ):
             return EtcdProgram(Path("etcd"), NO_ETCD)
         if own not in members:
             return None
@@ -161,6 +164,7 @@ class EtcdNode:
         self._calling = etcd_client_context(self._secrets)
         self._member: LocalMember | None = None
         self.address: Final = node_address(peers.roster.address)
+        self._ports = MemberPorts(self.address)
         self.etcd: Final = setup.external or managed_etcd(peers, self._secrets)
         self.process: Final = control_task(self.run_member)
         """The scope in which the member runs."""
@@ -256,6 +260,7 @@ class EtcdNode:
             program=self.program,
             proof=MemberCredentials(*files, self._calling),
             knowledge=self,
+            ports=self._ports,
         )
         await self._member.run()
 
@@ -265,16 +270,24 @@ class EtcdNode:
                 return await PART.call(peer, None)
         raise Unavailable("not a peer", peer=str(node))
 
+    async def _member_part(self) -> MemberReport | None:
+        while (member := self._member) is not None and not self._is_stopped:
+            try:
+                part = await member.part()
+            except TimeoutError as error:  # A report without data would count toward a rebuild.
+                raise Unavailable("the drive of the etcd member does not respond") from error
+            except OSError:  # Its drive has just failed.
+                return None
+            if member is self._member and not self._is_stopped:
+                return replace(part, has_drive=self.has_drive and not member.has_wrong_version)
+        return None
+
     async def part(self) -> MemberReport:
+        """Raises `Unavailable`."""
+        part = await self._member_part()
         recoveries, has_drive = await self.recoveries(), self.has_drive
-        if self._member is not None and not self._is_stopped:
-            with suppress(OSError):  # Its drive has just failed.
-                part = self._member.part
-                return replace(
-                    part,
-                    recoveries=max(recoveries, part.recoveries),
-                    has_drive=has_drive and not self._member.has_wrong_version,
-                )
+        if part is not None:
+            return replace(part, recoveries=max(recoveries, part.recoveries))
         standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
         founding = initial_cluster_option(self._nodes)
         return MemberReport(

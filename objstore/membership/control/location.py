@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from objstore.cluster.etcd.member_files import has_member_data, read_fence
-from objstore.drives.control_mirror import FOLDER, mirror_in
+from objstore.drives.control_mirror import FOLDER, StoredMirror, mirror_in
 from objstore.drives.labels import read_labels
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
 from objstore.storage.layout import read_identity
 from objstore.storage.node_mark import read_node
+from objstore.survey import attempt
 
-__all__ = ["ETCD_FOLDER", "ControlLocation", "has_member", "locate_control"]
+__all__ = ["ETCD_FOLDER", "ControlLocation", "has_member", "locate_control", "unless_hung"]
+
+T = TypeVar("T")
 
 ETCD_FOLDER: Final = Path(FOLDER, "etcd")
 
@@ -39,12 +43,19 @@ class ControlLocation(NamedTuple):
         """Return the number of the last rebuild of etcd in which this node took part. Blocks."""
         return max(
             (
-                read_fence(directory / ETCD_FOLDER)
+                unless_hung(read_fence, directory / ETCD_FOLDER, default=0)
                 for directory in [*self.drives(), self.member]
                 if directory
             ),
             default=0,
         )
+
+
+def unless_hung(read: Callable[[Path], T], path: Path, *, default: T) -> T:
+    """Read from a drive during the start. Return `default` if it hangs. Blocks."""
+    with suppress(TimeoutError):
+        return attempt(path, partial(read, path))
+    return default
 
 
 def has_member(directory: Path) -> bool:
@@ -62,11 +73,11 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
     owners = {directory: _owner(directory) for directory in directories}
     own = [directory for directory, owner in owners.items() if owner in {node, ""}]
     blank = [directory for directory, owner in owners.items() if owner is None]
-    usable = own or [directory for directory in blank if os.path.isdir(directory / FOLDER)]  # noqa: PTH112 - hides all errors
+    usable = own or [at for at in blank if unless_hung(os.path.isdir, at / FOLDER, default=False)]
     if not usable:
         return ControlLocation(None, next(iter(blank), None))
-    ages = {directory: mirror_in(directory) for directory in usable}
-    member = max(usable, key=lambda directory: (has_member(directory), ages[directory]))
+    ages = {at: unless_hung(mirror_in, at, default=StoredMirror()) for at in usable}
+    member = max(usable, key=lambda at: (unless_hung(has_member, at, default=False), ages[at]))
     ids = tuple(label.drive for label in read_labels(own).values())
     return ControlLocation(
         max([member, *usable], key=ages.__getitem__), member, directories, node, ids
@@ -75,6 +86,10 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
 
 def _owner(directory: Path) -> str | None:
     """Return the node mark of a drive, None for a directory without a drive, and "?" for one that cannot be written."""
+    return unless_hung(_read_owner, directory, default="?")
+
+
+def _read_owner(directory: Path) -> str | None:
     try:
         if (identity := read_identity(directory, is_shared=True)) is None:
             return None

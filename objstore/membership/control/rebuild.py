@@ -30,6 +30,7 @@ from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY, Precondition
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.folder_io import in_folder
 from objstore.cluster.peers.peer import Peer
 from objstore.membership.control.backup import (
     RESTORED_KEY,
@@ -229,8 +230,12 @@ class Recovery:
         control = self._home.control
         files, folder, has_etcd = self._local_etcd, self._home.member_folder, False
         if files is not None and folder is not None:
-            with suppress(OSError):
-                has_etcd = await asyncio.to_thread(files(folder).can_serve)
+            try:
+                has_etcd = await in_folder(folder, files(folder).can_serve)
+            except TimeoutError as error:  # Its data may be intact.
+                raise Unavailable(f"the etcd drive of {self._address} does not respond") from error
+            except OSError:
+                has_etcd = False
         return RecoveryState(
             address=self._address,
             cluster=control.cluster,

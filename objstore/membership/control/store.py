@@ -38,6 +38,7 @@ from objstore.membership.control.directory import (
     mirror_file,
 )
 from objstore.membership.control.etcd_node import EtcdNode, NodeSetup, managed_etcd
+from objstore.membership.control.location import ControlLocation, locate_control
 from objstore.membership.control.rebuild import Recovery
 from objstore.membership.control.removal import EtcdMembership, RemovedNodes
 from objstore.membership.control.repair import ControlRepair
@@ -47,9 +48,10 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.storage.scratch_folder import ScratchFolder
+from objstore.survey import attempt
 from objstore.tasks import background, until_tick, wait_for_event
 
-__all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
+__all__ = ["ClusterControl", "ControlHealth", "open_cluster_control", "open_mirror"]
 
 SPACE_CHECK_S: Final = 30.0
 _FULL_CHECK_S: Final = 2.0
@@ -81,7 +83,7 @@ async def open_cluster_control(
     setup: NodeSetup, peers: Peers, clock: Clock
 ) -> AsyncIterator[ClusterControl]:
     """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster."""
-    location, is_managed = setup.location, setup.external is None
+    is_managed = setup.external is None
     jitter, setting = random.Random(), RebuildSetting()  # noqa: S311 - spreads retries
 
     def on_fatal(error: Exception) -> None:
@@ -97,15 +99,15 @@ async def open_cluster_control(
         source = await enter(
             EtcdControlStore(setup.external or managed_etcd(peers, setup.secrets), jitter=jitter)
         )
-        temporary = None if location.mirror else await asyncio.to_thread(ScratchFolder)
-        path = await asyncio.to_thread(
-            mirror_file, temporary.path if temporary else location.mirror or Path()
+        create = partial(
+            EtcdMirror,
+            source=source,
+            jitter=jitter,
+            on_fatal=on_fatal,
+            is_rebuilt_if_lost=setting.is_on,
         )
-        control = await enter(
-            EtcdMirror(
-                path, source, jitter=jitter, on_fatal=on_fatal, is_rebuilt_if_lost=setting.is_on
-            )
-        )
+        control, location, temporary = await asyncio.to_thread(open_mirror, setup.location, create)
+        await enter(control)
         control.changes = peers.changes
         if is_managed:
             control.raise_fence(await asyncio.to_thread(location.fence))
@@ -116,7 +118,7 @@ async def open_cluster_control(
             control, peers.others, repair, lambda node: peers.watch.health(node) is Health.ALIVE
         )
         following = control_task(sync.run)
-        node = EtcdNode(setup, peers, control, place)
+        node = EtcdNode(setup._replace(location=location), peers, control, place)
         home = node.home
         recovery = Recovery(home, source, peers.others, clock, node.seat())
         rebuild = AutoRebuild(node, source, peers, recovery, setting)
@@ -143,6 +145,28 @@ async def open_cluster_control(
         yield ClusterControl(
             home, removal, membership, rebuild, node, health.report_to, repair.restored_buckets
         )
+
+
+def open_mirror(
+    location: ControlLocation, create: Callable[[Path], EtcdMirror]
+) -> tuple[EtcdMirror, ControlLocation, ScratchFolder | None]:
+    """Open the newest mirror on a drive that responds, or else an empty one in a temporary folder. Blocks."""
+
+    def open_in(directory: Path) -> EtcdMirror:
+        return create(mirror_file(directory))
+
+    while (at := location.mirror) is not None:
+        try:
+            return (
+                attempt(at, partial(open_in, at), lambda late: late.files.close()),
+                location,
+                None,
+            )
+        except TimeoutError:
+            others = [each for each in location.directories if each != at]
+            location = locate_control(others, location.node)
+    temporary = ScratchFolder()
+    return open_in(temporary.path), location, temporary
 
 
 async def _wake_on_changes(control: EtcdMirror, node: EtcdNode, sync: PeerSync) -> None:

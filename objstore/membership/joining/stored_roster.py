@@ -10,6 +10,7 @@ import apsw
 
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import Item
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.roster import Roster
@@ -17,10 +18,11 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.nodes import listed_nodes, own_node
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER, cluster_known_in
-from objstore.membership.control.location import ControlLocation
+from objstore.membership.control.location import ControlLocation, unless_hung
 from objstore.membership.control.removal import node_address
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId
+from objstore.survey import attempt
 
 __all__ = ["stored_roster"]
 
@@ -39,7 +41,9 @@ def stored_roster(
     """
     address, seeds = own_node(cluster), listed_nodes(cluster)
     roster = Roster(address=address, node_id=node_id, seeds=seeds)
-    cluster_id = cluster_known_in(location.mirror) if location.mirror else ""
+    cluster_id = (
+        unless_hung(cluster_known_in, location.mirror, default="") if location.mirror else ""
+    )
     roster.has_directories = bool(directories)
     roster.has_cluster = had_replica or bool(cluster_id)
     if address in seeds:
@@ -56,15 +60,24 @@ def _interrupted_bootstrap(folder: Path, address: str) -> Sequence[str]:
     """Return the founders with which this node began to bootstrap etcd. It must not agree to any others."""
     files = MemberFiles(folder / "etcd", node_address(address))
     with suppress(OSError):
-        members = files.bootstrap_options()[0].partition("=")[2]
+        members = attempt(folder, files.bootstrap_options)[0].partition("=")[2]
         return [member.partition("=")[0] for member in members.split(",") if member]
     return ()
 
 
 def _read_members(roster: Roster, mirror: Path) -> None:
     """Read the node records. If the mirror is damaged, the seeds provide the members."""
-    with suppress(ObjstoreError, apsw.Error, OSError), closing(ControlReader(mirror)) as reader:
-        roster.records = [decode_node(item) for item in reader.list(NODES, after="", limit=0)]
+
+    def read() -> tuple[Sequence[Item], Sequence[Item]]:
+        with closing(ControlReader(mirror)) as reader:
+            nodes = reader.list(NODES, after="", limit=0)
+            with suppress(ObjstoreError, apsw.Error):
+                return nodes, reader.list(METADATA_RINGS, after="", limit=1)
+            return nodes, ()
+
+    with suppress(ObjstoreError, apsw.Error, OSError):
+        nodes, rings = attempt(mirror, read)
+        roster.records = [decode_node(item) for item in nodes]
         has_addresses = any(record.address for record in roster.records)
-        if has_addresses and reader.list(METADATA_RINGS, after="", limit=1):
+        if has_addresses and rings:
             roster.provisional = ()

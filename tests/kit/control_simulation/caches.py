@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from objstore.cluster.control.reader import ControlReader
-from objstore.cluster.control.writer import ControlWriter
-from tests.kit.control_simulation.host import Host
 from tests.kit.control_simulation.seams import Seams
 
 __all__ = ["install_caches"]
@@ -29,18 +25,6 @@ def install_caches(seams: Seams) -> None:
         seams.replace(function, cache(function))
     for name in ("__truediv__", "with_name", "with_suffix"):
         _cache(Path, name)
-    queries = [_cache(ControlReader, name) for name in ("get", "list", "revision")]
-
-    def invalidating(method: Callable[..., object]) -> Callable[..., object]:
-        def call(*args: object, **options: object) -> object:
-            for query in queries:
-                query.cache_clear()
-            return method(*args, **options)
-
-        return call
-
-    for owner, name in ((ControlWriter, "transact"), (ControlReader, "close"), (Host, "fail")):
-        setattr(owner, name, invalidating(getattr(owner, name)))
 
 
 def _cache(owner: type, name: str) -> Any:

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from objstore import machine
-from objstore.cluster.etcd import etcd_process, exit_diagnosis, program
+from objstore.cluster.etcd import etcd_process, exit_diagnosis, member_ports, program
 from objstore.cluster.peers import bulk_pool, credentials, dial, listener
 from objstore.machine import ThreadPool
 from objstore.membership.joining.peer_address import bind_peer_address
@@ -33,6 +33,7 @@ _SMALL: Final = {
     "objstore.storage.format.DIRECTORIES_COUNT": 1,
     "objstore.placement.sample._LINES_COUNT": 2,
     "objstore.storage.layout._FAN_OUT": ["00"],
+    "objstore.cluster.folder_io._THREADS": None,
     "objstore.cluster.control.writer.BALLAST_BYTES": 0,
     "objstore.cluster.etcd.local_member.hold_ballast": lambda _directory: None,
 }
@@ -81,6 +82,8 @@ class Seams:
             ),
             HttpConnection: SimpleNamespace(open=partial(etcd_api.connect, etcd)),
             os.kill: etcd.kill,
+            member_ports.port_problem: lambda *_: "",
+            machine.has_seccomp: lambda: False,
             machine.release_ports: lambda _pid: None,
         }
         self._shipped = self._shipped or [

@@ -20,6 +20,7 @@ from objstore.cluster.etcd.initial_members import (
     initial_cluster_option,
 )
 from objstore.cluster.etcd.local_member import LocalMember
+from objstore.cluster.etcd.member_ports import MemberPorts
 from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
@@ -93,6 +94,7 @@ class EtcdNodes:
         self._directory = directory
         self._secret = new_secret(os.urandom(32))
         self._tls = etcd_client_context([self._secret])
+        self._ports: dict[NodeAddress, MemberPorts] = {}
         self._running: dict[NodeAddress, tuple[LocalMember, asyncio.Task[None]]] = {}
 
     async def __aenter__(self) -> Self:
@@ -124,6 +126,7 @@ class EtcdNodes:
             program=EtcdProgram(self.program.path, self.program.version, *_BRISK),
             proof=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
             knowledge=_Known(node, nodes or self.nodes, self),
+            ports=self._ports.setdefault(node, MemberPorts(node)),
         )
         task = asyncio.get_running_loop().create_task(member.run())
         self._running[node] = (member, task)
@@ -162,4 +165,5 @@ class EtcdNodes:
 
     async def parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
         """Return the reports of the nodes that run."""
-        return {node: self._running[node][0].part for node in nodes if node in self._running}
+        members = {node: self._running[node][0] for node in nodes if node in self._running}
+        return {node: await member.part() for node, member in members.items()}

@@ -13,16 +13,21 @@ import apsw
 import pytest
 from structlog.testing import capture_logs
 
+from objstore.cluster.control import mirror_files
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.drives.control_mirror import mirror_in
 from objstore.drives.directories import DataDirectory
 from objstore.drives.startup_plan import OUTDATED
+from objstore.membership.control import directory as placement
 from objstore.membership.control.directory import ControlDirectory, control_task, mirror_file
 from objstore.membership.control.location import ControlLocation, has_member, locate_control
+from objstore.membership.control.store import open_mirror
+from objstore.model.errors import CorruptRecord
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import format_drive
 from objstore.storage.node_mark import write_node
+from objstore.survey import survey
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
 
@@ -64,8 +69,8 @@ async def until(is_so):
 
 @asynccontextmanager
 async def node_on(drives, etcd, member, cause="", *, is_starting=False):
-    control = EtcdMirror(
-        mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
+    control = await asyncio.to_thread(
+        EtcdMirror, mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
     )
     following = control_task(control.follow)
     location = ControlLocation(drives[0], drives[0], drives if is_starting else (), "own")
@@ -133,21 +138,15 @@ def test_a_starting_node_whose_mirror_has_left_counts_as_long_as_it_has_a_drive(
     asyncio.run(scenario())
 
 
-def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(
-    tmp_path, monkeypatch
-):
+def test_a_copy_has_the_last_change_when_the_first_file_and_etcd_fail_together(tmp_path):
     drives, etcd, member = [drive(tmp_path, name) for name in "abcdefg"], MemoryEtcd(), Member()
-
-    def fail(_key):
-        raise apsw.IOError
 
     async def scenario():
         async with node_on(drives, etcd, member) as home:
             await home.put("buckets/a", b"1")
             etcd.go()
             await until(lambda: mirror_in(drives[1]) == mirror_in(drives[0]))
-            monkeypatch.setattr(home.control.files.reader, "get", fail)
-            await until(lambda: any(c.is_idle for c in home.control.files._copies.values()))
+            shutil.rmtree(drives[0])
             assert (await home.get("buckets/a")).value == b"1"
             home.lose("a")
             await until(lambda: member.is_on(drives[1]) and mirror_in(drives[5]).cluster)
@@ -163,11 +162,11 @@ def test_an_unreadable_mirror_waits_for_etcd_with_one_warning(tmp_path, monkeypa
     async def scenario():
         async with node_on([drive(tmp_path, "a")], etcd, None) as home:
 
-            async def unreadable():
+            def unreadable():
                 attempts.append(home.wake())
+                raise CorruptRecord
 
-            monkeypatch.setattr(home.control.files, "_readable", unreadable)
-            monkeypatch.setattr("objstore.cluster.control.mirror_files._reopened", lambda *_: None)
+            monkeypatch.setattr(home.control.files, "dump", unreadable)
             etcd.go()
             home.lose("a")
             await until(lambda: len(attempts) > 2)
@@ -241,6 +240,114 @@ def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, set_timeouts):
                 released.set()
 
     asyncio.run(scenario())
+
+
+def test_the_event_loop_runs_no_statement_on_a_mirror_file(tmp_path):
+    drives, threads = [drive(tmp_path, name) for name in "abc"], set()
+
+    def trace(connection):
+        connection.exec_trace = lambda *_: threads.add(threading.current_thread()) or True
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), Member()) as home:
+            await home.put("buckets/a", b"1")
+            home.lose("a")
+            await home._place()
+            assert await home.list("buckets/") == [await home.get("buckets/a")]
+
+    apsw.connection_hooks.append(trace)
+    try:
+        asyncio.run(scenario())
+    finally:
+        apsw.connection_hooks.remove(trace)
+    assert threads
+    assert threading.current_thread() not in threads
+
+
+def test_a_change_does_not_wait_while_a_copy_is_opened(tmp_path, monkeypatch):
+    drives, entered, released = (
+        [drive(tmp_path, n) for n in "ab"],
+        threading.Event(),
+        threading.Event(),
+    )
+
+    def hang(_path):
+        entered.set()
+        released.wait()
+        raise apsw.IOError
+
+    async def scenario():
+        async with node_on(drives[:1], MemoryEtcd(), None) as home:
+            monkeypatch.setattr(mirror_files, "_open_file", hang)
+            adoption = asyncio.get_running_loop().create_task(
+                home.adopt("b", drives[1] / "file", instead_of="b")
+            )
+            try:
+                await until(entered.is_set)
+                assert await home.put("buckets/a", b"1")
+            finally:
+                released.set()
+                await adoption
+
+    asyncio.run(scenario())
+
+
+def test_a_late_drive_neither_stops_the_placement_nor_counts_as_full(tmp_path, monkeypatch):
+    drives, member, released = [drive(tmp_path, n) for n in "ab"], Member(), threading.Event()
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), member) as home:
+            monkeypatch.setattr(home.control, "is_rebuilt_if_lost", lambda: True)
+            monkeypatch.setattr(placement, "_PROBE_S", 0.05)
+            monkeypatch.setattr(
+                placement, "_free", lambda at: (at != drives[0] or released.wait()) << 40
+            )
+            try:
+                await home._place()
+                assert member.is_on(drives[0])
+                home._listed[0].drive.is_hung = True
+                await home._place()
+                assert member.is_on(drives[1])
+            finally:
+                released.set()
+
+    asyncio.run(scenario())
+
+
+def test_a_starting_node_leaves_a_drive_on_which_a_write_hangs(tmp_path, set_timeouts):
+    drives, released = [drive(tmp_path, name) for name in "ab"], threading.Event()
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None, is_starting=True) as home:
+            set_timeouts(mirror_stall_s=0.1)
+            home.control.files._replica._thread.submit(released.wait)
+            try:
+                assert await home.put("buckets/a", b"1")
+            finally:
+                released.set()
+
+    asyncio.run(scenario())
+
+
+def test_the_start_opens_another_mirror_if_the_drive_begins_to_hang(tmp_path, set_timeouts):
+    hung, other = drives = [drive(tmp_path, name) for name in "ab"]
+    (works := threading.Event()).set()
+    survey(drives, needed=1, test=lambda path: path != hung or works.wait())
+    location = locate_control(drives, "own")
+
+    def create(path):
+        if path.is_relative_to(hung):
+            works.clear()
+            works.wait()
+            raise apsw.IOError
+        return path
+
+    set_timeouts(survey_s=0.3)
+    try:
+        path, location, _ = open_mirror(location, create)
+    finally:
+        works.set()
+    assert (path, location.mirror) == (mirror_file(other), other)
 
 
 @pytest.mark.parametrize("has_joined", [False, True])

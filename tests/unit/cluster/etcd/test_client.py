@@ -9,6 +9,7 @@ import random
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
+from structlog.testing import capture_logs
 
 from objstore.cluster.etcd.server_pool import EtcdSettings, parse_endpoint
 from objstore.cluster.etcd.store import EtcdControlStore
@@ -175,6 +176,20 @@ def test_etcd_server_compatibility_is_checked_again_after_a_reconnect():
                 await store.revision()
 
     asyncio.run(scenario())
+
+
+def test_an_old_version_is_logged_once_for_all_servers(monkeypatch):
+    monkeypatch.setattr("objstore.cluster.etcd.server_pool._reported_versions", set())
+    old = {"etcdserver": "3.4.23"}
+
+    async def scenario():
+        async with opened(Script(version=old)) as one, opened(Script(version=old)) as other:
+            await one.revision()
+            await other.revision()
+
+    with capture_logs() as log:
+        asyncio.run(scenario())
+    assert [line["event"] for line in log].count("etcd_is_old") == 1
 
 
 def test_member_of_another_etcd_cluster_is_skipped():

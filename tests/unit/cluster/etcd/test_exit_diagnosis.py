@@ -8,6 +8,7 @@ import pytest
 
 from objstore.cluster.etcd import exit_diagnosis
 from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis, FailedStarts, host_problem
+from objstore.cluster.etcd.member_ports import port_problem
 
 TAKEN = '{"level":"fatal","msg":"discovery failed","error":"listen tcp 10.0.0.1:9003: bind: address already in use"}'
 DAMAGED = '{"level":"fatal","msg":"discovery failed","error":"walpb: crc mismatch"}'
@@ -67,9 +68,9 @@ def test_host_check_reports_a_port_in_use_an_unwritable_directory_and_low_disk_s
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 1)
-    assert not host_problem(tmp_path, "127.0.0.1", [0])
+    assert not host_problem(tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as other:
-        assert "in use" in host_problem(tmp_path, "127.0.0.1", [other.getsockname()[1]])
-    assert "cannot be written" in host_problem(tmp_path / "gone", "127.0.0.1", [])
+        assert "in use" in port_problem("127.0.0.1", other.getsockname()[1])
+    assert "cannot be written" in host_problem(tmp_path / "gone")
     monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 2**70)
-    assert "MiB free" in host_problem(tmp_path, "127.0.0.1", [])
+    assert "MiB free" in host_problem(tmp_path)
