@@ -294,7 +294,9 @@ class ControlDirectory:
             has_data = await _probe(has_member, other, default=None)
             if has_data is False:
                 self._checked.add(other)
-            elif has_data and not (current and await _probe(has_member, current, default=True)):
+            elif has_data and (
+                current is None or not await _probe(has_member, current, default=True)
+            ):
                 return other
             elif has_data and member.is_serving:
                 await _probe(set_aside, other, default=None)

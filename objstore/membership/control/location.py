@@ -86,7 +86,9 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
 
 def _owner(directory: Path) -> str | None:
     """Return the node mark of a drive, None for a directory without a drive, and "?" for one that cannot be written."""
-    return unless_hung(_read_owner, directory, default="?")
+    with suppress(TimeoutError):
+        return attempt(directory, partial(_read_owner, directory))
+    return "?"
 
 
 def _read_owner(directory: Path) -> str | None:
