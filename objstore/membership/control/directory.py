@@ -53,8 +53,6 @@ REST_S: Final = 60.0
 """How long a drive that is in service is avoided after the mirror could not be written to it."""
 _CHECK_S: Final = 2.0
 _RETRY_S: Final = 0.5
-_PROBE_S: Final = 3.0
-"""The placement of the member waits only this long for a drive, because the mirror may have to leave it."""
 _EXHAUSTED_BYTES: Final = 4 * MIB
 
 _log = structlog.get_logger("objstore.cluster")
@@ -388,8 +386,9 @@ class ControlDirectory:
 
 async def _probe(work: Callable[[Path], T], directory: Path, *, default: T) -> T:
     """Return `default` if the drive fails or is late. The monitor takes a failed drive away."""
+    limit_s = timeouts.current.mirror_stall_s / 2  # The mirror may be waiting to leave this drive.
     with suppress(OSError):
-        return await in_folder(directory / ETCD_FOLDER, partial(work, directory), limit_s=_PROBE_S)
+        return await in_folder(directory / ETCD_FOLDER, partial(work, directory), limit_s=limit_s)
     return default
 
 

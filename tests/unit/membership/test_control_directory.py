@@ -292,13 +292,15 @@ def test_a_change_does_not_wait_while_a_copy_is_opened(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_a_late_drive_neither_stops_the_placement_nor_counts_as_full(tmp_path, monkeypatch):
+def test_a_late_drive_neither_stops_the_placement_nor_counts_as_full(
+    tmp_path, monkeypatch, set_timeouts
+):
     drives, member, released = [drive(tmp_path, n) for n in "ab"], Member(), threading.Event()
 
     async def scenario():
         async with node_on(drives, MemoryEtcd(), member) as home:
             monkeypatch.setattr(home.control, "is_rebuilt_if_lost", lambda: True)
-            monkeypatch.setattr(placement, "_PROBE_S", 0.05)
+            set_timeouts(mirror_stall_s=0.1)
             monkeypatch.setattr(
                 placement, "_free", lambda at: (at != drives[0] or released.wait()) << 40
             )
