@@ -41,13 +41,21 @@ def test_the_properties_hold_and_a_seed_replays_exactly():
 
 
 def test_the_original_majority_serves_beside_nodes_of_an_accidental_cluster():
-    run = simulate("--count", 5, module="tests.sim.wrong_volumes")
+    run = simulate("--count", 5, "--trace", module="tests.sim.wrong_volumes")
     assert run.stdout.count(": passed") == 5, run.stdout + run.stderr
+    assert "both halves wait" in run.stdout
 
 
 def test_etcd_is_not_replaced_while_its_only_voter_has_no_drive():
     run = simulate("--seed", 6, "--count", 6, module="tests.sim.last_drive")
     assert run.stdout.count(": passed") == 6, run.stdout + run.stderr
+
+
+def test_an_operator_replaces_etcd_only_after_the_failed_drives_of_most_members():
+    run = simulate("--count", 4, "--trace", module="tests.sim.failed_drives")
+    assert run.stdout.count(": passed") == 4, run.stdout + run.stderr
+    for reached in ("cluster recover: no drive of", "work again", "etcd number 1 is in use"):
+        assert reached in run.stdout
 
 
 @pytest.mark.timeout(1_800)

@@ -39,12 +39,26 @@ class WrongVolumes(Scenario):
             _exchange(host)
             self._start(host)
             await self._wait(self._chance.choice([0, 1, 12]))
+            if 2 * count == len(hosts):
+                await self._restart_in_a_tie()
             if 2 * count > len(hosts) and not await self._wait(60, lambda: hosts[0].node):
                 raise Violation("no service: most nodes have their original volumes")
         cluster.acknowledged = changes
         await self._expect_service("all nodes have their original volumes")
         if cluster.events["node_exited"] or "out of range" in "".join(cluster.trace):
             raise Violation("two clusters: one has made a node or an etcd member of the other exit")
+
+    async def _restart_in_a_tie(self) -> None:
+        for host in self._hosts:
+            self._crash(host)
+        self._restore()
+        await self._wait(10)
+        if self.cluster.etcd.servers:
+            raise Violation("two clusters: an etcd starts although each has half of the nodes")
+        for host in self._hosts:
+            if "wrong volumes" not in host.readiness.notices().get("etcd-member", ""):
+                raise Violation(f"false status: {host} does not say what it waits for")
+        self._note("both halves wait")
 
 
 if __name__ == "__main__":

@@ -47,7 +47,8 @@ ROLLED_BACK: Final = (
     "here until they are written back, which is automatic: if this persists, run `objstore-node cluster resolve`"
 )
 UNCONFIRMED: Final = (
-    "too few nodes have confirmed the change, so it may or may not last: repeat the request"
+    "too few nodes have confirmed the change, so it may or may not last: repeat the request. "
+    "If half of the nodes or more are offline, start them first"
 )
 BEHIND: Final = (
     "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "

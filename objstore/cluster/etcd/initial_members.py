@@ -96,6 +96,8 @@ class MemberReport:
     """Whether the node could start a new etcd now. Releases up to 0.3.0 send neither this nor the following field."""
     settled: tuple[str, ...] = ()
     """The offline nodes whose changes this node's mirror is known to have. Only release 0.4.0 sends and uses them."""
+    generation: int | None = None
+    """The number of rebuilds before the etcd that the member's data belongs to. None if unknown, as up to release 0.4.0."""
 
 
 class StartAction(Enum):

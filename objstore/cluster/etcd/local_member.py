@@ -3,6 +3,7 @@
     * No member starts with an etcd version that does not fit its data or the other members.
     * Two clusters that were created at the same addresses have the same etcd IDs, so their members would mix their logs. A member
       therefore stops while most nodes belong to another cluster, and the members of that cluster wait until it has stopped.
+      If each cluster has half of the nodes, an etcd that serves continues, and no other starts.
     * A member with data simply starts.
     * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size. It
       joins as a learner, which has no vote, and is promoted when it has caught up. If that fails, the learner is removed again.
@@ -185,18 +186,19 @@ class LocalMember:
     @property
     def part(self) -> MemberReport:
         """The state of this node's etcd member, as it is reported to other nodes."""
-        has_data = self._files.has_data()
+        has_data, generation = self._files.has_data(), self._files.generation()
         is_known = has_data or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
         return MemberReport(
             MemberState.FOUNDING if self._files.is_bootstrapping else standing,
             initial_cluster_option(self._nodes),
-            self._files.generation() or 0,
+            generation or 0,
             is_serving=self.serving.is_set(),
             has_program=not self.problem,
             version=self._program.version,
             has_data=has_data,
             is_joining=self._is_joining,
+            generation=generation,
         )
 
     @property
@@ -279,7 +281,8 @@ class LocalMember:
             return bool(urls)
         if any(part.is_serving for part in (await self._reports()).values()):
             return False
-        return bool(await running_versions(urls, self._credentials.client_context))
+        is_tie = 2 * len(urls) == len(self._nodes)
+        return is_tie or bool(await running_versions(urls, self._credentials.client_context))
 
     async def _first_start(self) -> list[str] | None:
         is_trial = await self._cluster.awaits_admission() or bool(self.problem)

@@ -31,6 +31,7 @@ from objstore.cluster.etcd.exit_diagnosis import FREE_BYTES_MIN
 from objstore.cluster.etcd.member_files import write_fence
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectory
+from objstore.drives.monitor import DriveState, check_directory
 from objstore.drives.startup_plan import OUTDATED
 from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
 from objstore.model.errors import ObjstoreError, Unavailable
@@ -191,6 +192,13 @@ class ControlDirectory:
         await self._place()
 
     # --- recovery
+
+    async def awaits_drives(self) -> bool:
+        """Return whether no drive works, and no empty one has taken the place of any."""
+        has_started_empty = self._member_at is not None and not self.found_drives
+        if self.has_drive or has_started_empty:
+            return False
+        return not await asyncio.to_thread(any, map(_is_replaced, self._listed))
 
     async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> bool:
         """Leave every etcd before this rebuild, and call `prepare` with the folder of the stopped member.
@@ -373,6 +381,10 @@ def _mirror_on_drive(directory: Path) -> Path:
     """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
     (directory / IDENTITY_NAME).stat()
     return attempt(directory, partial(mirror_file, directory))
+
+
+def _is_replaced(one: DataDirectory) -> bool:
+    return bool(one.replaces) or check_directory(one) in {DriveState.BLANK, DriveState.NO_CATALOG}
 
 
 def _make_member_folder(directory: Path) -> None:

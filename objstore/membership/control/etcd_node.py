@@ -81,6 +81,10 @@ _DAMAGED: Final = (
     "etcd keeps exiting, so its data seems damaged: see `etcd_ended` in the log. The member is replaced when the others have a "
     "majority. If most members are damaged, run `objstore-node cluster recover`"
 )
+_FOREIGN: Final = (
+    "nodes of another cluster run at this cluster's addresses, and `objstore-node cluster status` lists them as refused. "
+    "Stop the nodes that were started on empty or wrong volumes, and mount their original drives"
+)
 
 
 async def needed_program(
@@ -303,6 +307,8 @@ class EtcdNode:
         if self._member is None:
             return ""
         problem = self._member.problem or (_DAMAGED if self._member.is_damaged else "")
+        if not (self._member.pid or self.control.is_following) and self.foreign_nodes():
+            problem = _FOREIGN
         return problem and f"this node runs without an etcd member: {problem}"
 
     def explains_outage(self) -> bool:

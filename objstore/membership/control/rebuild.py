@@ -150,6 +150,7 @@ class _Plan(NamedTuple):
     cluster: str
     content: Mapping[str, bytes]
     silent: Collection[str]
+    with_drive: Collection[str]
 
 
 class Recovery:
@@ -227,10 +228,14 @@ class Recovery:
 
     async def _standing(self) -> RecoveryState:
         control = self._home.control
-        files, folder, has_etcd = self._local_etcd, self._home.member_folder, False
+        files, folder = self._local_etcd, self._home.member_folder
+        has_drive = files is not None and self._home.has_drive
+        awaits_drives = files is not None and await self._home.awaits_drives()
+        has_etcd, generation = False, None
         if files is not None and folder is not None:
             with suppress(OSError):
                 has_etcd = await asyncio.to_thread(files(folder).can_serve)
+                generation = await asyncio.to_thread(files(folder).generation)
         return RecoveryState(
             address=self._address,
             cluster=control.cluster,
@@ -238,6 +243,9 @@ class Recovery:
             has_etcd=has_etcd and not self._cannot_start(),
             generation=control.position.generation,
             fence=control.fence,
+            member_generation=generation,
+            has_drive=has_drive,
+            awaits_drives=awaits_drives,
         )
 
     async def _claim(self, request: tuple[str, bool]) -> bool:
@@ -299,7 +307,7 @@ class Recovery:
             async with self._claiming(lost) as is_claimed:
                 if is_claimed:
                     if (plan := await self._plan(lost, await self._dump())) is not None:
-                        return await self._carry_out(plan)
+                        return await self._carry_out(plan, plan.with_drive)
                     if is_automatic:  # The nodes have done it since the command's plan.
                         return Recovered(source="", items=0, not_heard=())
                     raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
@@ -350,7 +358,7 @@ class Recovery:
                 await stack.enter_async_context(background(renew))
             yield is_claimed
 
-    async def _carry_out(self, plan: _Plan, with_drive: Collection[str] = ()) -> Recovered:
+    async def _carry_out(self, plan: _Plan, with_drive: Collection[str]) -> Recovered:
         """The old etcd could serve again unless the nodes in `with_drive` store their fence."""
         _log.warning(
             "control_store_begins_anew", source=plan.result.source, items=plan.result.items
@@ -424,7 +432,8 @@ class Recovery:
             not_heard=tuple(sorted([*silent, *blank])),
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
         )
-        return _Plan(result, saved.cluster, content, silent)
+        with_drive = [each.address for each in states if each.has_drive]
+        return _Plan(result, saved.cluster, content, silent, with_drive)
 
     async def _dump(self) -> ControlDump | None:
         with suppress(Unavailable):

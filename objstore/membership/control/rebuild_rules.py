@@ -4,9 +4,9 @@ A node is *present* if it responds with its recorded ID and a mirror. A node on 
 come back. A present node that is not out is a *witness*. The nodes rebuild etcd by themselves only if all of this holds:
 
 1. Most data nodes are witnesses. A client's change is acknowledged when half of them have it, so some witness has it.
-2. Every other data node is *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That covers
-   the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
-   A node that is out must be settled only if it has responded since a witness started.
+2. Every other node is present or *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That
+   covers the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
+   A node that is out is no exception, because it can return and write before it is marked in again.
 3. Half of the old etcd's voters respond and have a drive. They record that they left it, so it never has a quorum again.
    After an interrupted rebuild, this applies both to the old etcd and to the one that may have been created.
 """
@@ -90,10 +90,8 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     last = max((each.fence for each in present.values()), default=0)
     informed = [each for each in witnesses.values() if each.fence == last]
     able = {address: each.member for address, each in reports.items() if each.member.has_drive}
-    needed = _missing_mirrors(nodes, witnesses.values(), informed) | _unfenced(
-        nodes, able, informed, etcd
-    )
-    needed |= _just_left(nodes, present.values(), witnesses.values())
+    needed = _missing_mirrors(nodes, present.values(), witnesses.values(), informed)
+    needed |= _unfenced(nodes, able, informed, etcd, last)
     is_lost = _is_lost(reports, etcd, fence)
     founder = _founder(able.keys() & witnesses.keys(), reports) if is_lost and not needed else ""
     return Decision(is_lost, sorted(needed), founder)
@@ -125,24 +123,20 @@ def _recorded_nodes(reports: Collection[Evidence]) -> list[NodeRecord]:
 
 
 def _missing_mirrors(
-    nodes: Sequence[NodeRecord], witnesses: Collection[Evidence], informed: Sequence[Evidence]
+    nodes: Sequence[NodeRecord],
+    present: Collection[Evidence],
+    witnesses: Collection[Evidence],
+    informed: Sequence[Evidence],
 ) -> set[str]:
     """Apply rules 1 and 2."""
-    heard = {each.node_id for each in witnesses}
-    absent = [node for node in nodes if node.is_data_node and node.node_id not in heard]
+    heard = {each.node_id for each in present}
+    absent = [node for node in nodes if node.node_id not in heard]
     settled = {node for each in informed for node in each.settled}
     settled -= {node for each in witnesses for node in each.unsettled}
-    is_majority = len(heard) > len(absent)
-    return {node.address for node in absent if not (is_majority and node.node_id in settled)}
-
-
-def _just_left(
-    nodes: Sequence[NodeRecord], present: Collection[Evidence], witnesses: Collection[Evidence]
-) -> set[str]:
-    """Apply rule 2 to the nodes that are out. One that has returned can write before it is marked in again."""
-    unsettled = {node for each in witnesses for node in each.unsettled}
-    unsettled -= {each.node_id for each in present}
-    return {node.address for node in nodes if node.out and node.node_id in unsettled}
+    unsettled = {node.address for node in absent if node.node_id not in settled}
+    data_nodes = [node.address for node in absent if node.is_data_node]
+    is_majority = len({each.node_id for each in witnesses}) > len(data_nodes)
+    return unsettled if is_majority else unsettled.union(data_nodes)
 
 
 def _unfenced(
@@ -150,6 +144,7 @@ def _unfenced(
     able: Mapping[str, MemberReport],
     informed: Sequence[Evidence],
     etcd: EtcdView,
+    fence: int,
 ) -> set[str]:
     """Apply rule 3 to every known list of voters."""
     lists = [set(each.voters) for each in informed if each.voters]
@@ -157,12 +152,17 @@ def _unfenced(
         # Any other node may be a voter, also one that is out. It may even be the only one.
         others = {node.address for node in nodes} - able.keys()
         known = [at for at, member in able.items() if member.has_data and not member.is_joining]
-        lists = [others.union(known)]
+        lists = [others.union(at for at in known if _is_current(able[at].generation, fence))]
     lists.append(set(etcd.voters or ()))
     lists += [{founder} for each in informed for founder in each.founders]
     return {
         at for voters in lists if 2 * len(rest := voters - able.keys()) > len(voters) for at in rest
     }
+
+
+def _is_current(generation: int | None, fence: int) -> bool:
+    """A node that has missed a rebuild keeps its old member for some seconds. That is no voter of the new etcd."""
+    return generation is None or generation >= fence
 
 
 def _is_lost(reports: Mapping[str, Evidence], etcd: EtcdView, fence: int) -> bool:
@@ -188,8 +188,13 @@ class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
     has_etcd: bool = False
     """Its etcd member has data that the installed version can open, and is at the address that the other members expect."""
     generation: tuple[int, ...] = ()
-    """See `Position`. Releases up to 0.4.0 send neither this nor the following field."""
+    """See `Position`. Releases up to 0.4.0 send neither this nor the following fields."""
     fence: int = 0
+    member_generation: int | None = None
+    """See `MemberReport.generation`."""
+    has_drive: bool = False
+    awaits_drives: bool = False
+    """None of its drives works, and none was replaced. They may return with a member that knows of no rebuild."""
 
 
 def judge(
@@ -218,6 +223,7 @@ def judge(
             f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
             "If the data is damaged, stop these nodes, move cluster/etcd out of their directories, and start them"
         )
+    _require_fences(states)
     clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
         raise InvalidArgument(
@@ -228,6 +234,17 @@ def judge(
     if len(clusters) > 1:
         raise InvalidArgument(
             f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
+        )
+
+
+def _require_fences(states: Sequence[RecoveryState]) -> None:
+    """Apply rule 3 to the drives that the operator has not given up. Any node without a drive may be a voter."""
+    fence = max(each.fence for each in states)
+    voters = sum(each.has_etcd and _is_current(each.member_generation, fence) for each in states)
+    if len(unfenced := sorted(each.address for each in states if each.awaits_drives)) > voters:
+        raise InvalidArgument(
+            f"no drive of {_listed(unfenced)} works, and the old etcd could return with those drives. Mount them, or replace "
+            f"them with empty ones. To give up the nodes, stop them and add {' '.join(f'--without {each}' for each in unfenced)}"
         )
 
 

@@ -42,7 +42,7 @@ MUTANTS: Final = {
         _CONTROL + "auto_rebuild.AutoRebuild.settle", "(revision=revision)", "()", seed=7
     ),
     "offline-node-need-not-be-settled": Mutant(
-        _CONTROL + "rebuild_rules._missing_mirrors", " and node.node_id in settled", "", seed=7
+        _CONTROL + "rebuild_rules._missing_mirrors", "node.node_id not in settled", "False", seed=7
     ),
     "change-needs-no-confirmation": Mutant(
         _CONTROL + "serving_leases.ServingLeases.propagate",
@@ -67,6 +67,14 @@ MUTANTS: Final = {
         seed=11,
         violation="two clusters",
         module="tests.sim.last_drive",
+    ),
+    "operator-overrules-failed-drives": Mutant(
+        _CONTROL + "rebuild_rules.judge",
+        "_require_fences(states)",
+        "pass",
+        seed=0,
+        violation="two clusters",
+        module="tests.sim.failed_drives",
     ),
     "conditional-write-is-repeated": Mutant(
         "objstore.cluster.control.etcd_mirror.EtcdMirror._call",

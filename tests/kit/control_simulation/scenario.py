@@ -475,14 +475,14 @@ class Scenario:
 
     async def _recover(self) -> None:
         """Run `cluster recover` without giving up any node or volume. It may refuse, but must lose nothing."""
-        cluster, host = self.cluster, self._chance.choice(self._hosts)
-        listener = cluster.network.listeners.get(host.address)
-        if (
-            listener is None
-            or self._exchanged
-            or self._swapped
-            or any(len(each.failed) > 1 for each in self._hosts)
-        ):
+        host = self._chance.choice(self._hosts)
+        has_drives = all(len(each.failed) <= 1 for each in self._hosts)
+        if has_drives and not (self._exchanged or self._swapped):
+            await self._run_recover(host)
+
+    async def _run_recover(self, host: Host) -> None:
+        cluster = self.cluster
+        if (listener := cluster.network.listeners.get(host.address)) is None:
             return
 
         async def command() -> None:

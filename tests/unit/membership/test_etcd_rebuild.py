@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from contextlib import closing
 
 import pytest
@@ -88,8 +89,23 @@ def test_a_full_or_possibly_outdated_node_is_not_the_founder(flaw):
 
 @pytest.mark.parametrize(("nodes", "needed"), [("--D?", ["d"]), ("--D-", [])])
 def test_a_node_that_is_out_is_needed_if_it_has_just_run(nodes, needed):
-    reports = evidence(nodes, out="d")
-    reports["a"] = replace(reports["a"], unsettled=("d",))
+    reports = evidence(nodes, "d", out="d")
+    assert decide(reports, view("abc")).needed == []
+    reports["a"] = replace(reports["a"], settled=(), unsettled=("d",))
+    assert decide(reports, view("abc")).needed == needed
+
+
+def test_witnesses_that_have_restarted_cannot_rule_out_that_a_node_which_is_out_has_run():
+    assert decide(evidence("--D?", out="d"), view("abc")).needed == ["d"]
+
+
+@pytest.mark.parametrize(("generation", "needed"), [(0, ["a"]), (1, []), (None, [])])
+def test_a_member_of_a_replaced_etcd_does_not_count_as_a_voter(generation, needed):
+    reports = {
+        at: replace(each, position=(1, 0, 7), fence=1) for at, each in evidence("--D").items()
+    }
+    for at, change in (("a", {"has_drive": False}), ("c", {"generation": generation})):
+        reports[at] = replace(reports[at], member=dataclasses.replace(reports[at].member, **change))
     assert decide(reports, view("abc")).needed == needed
 
 
@@ -101,9 +117,9 @@ def test_a_stale_node_waits_for_the_nodes_on_empty_volumes():
 
 def test_a_node_that_is_out_is_no_witness_but_may_be_a_voter():
     assert decide(evidence("?-D", "a", out="b"), view("abc")).needed == ["a"]
-    assert decide(evidence("??--", out="ab"), view(None)).needed == ["a", "b"]
-    assert decide(evidence("?---", out="a"), view(None)).needed == ["a"]
-    assert decide(evidence("?--D", out="a"), view(None)).founder == "b"
+    assert decide(evidence("??--", "ab", out="ab"), view(None)).needed == ["a", "b"]
+    assert decide(evidence("?---", "a", out="a"), view(None)).needed == ["a"]
+    assert decide(evidence("?--D", "a", out="a"), view(None)).founder == "b"
 
 
 def test_a_node_is_not_settled_if_a_witness_has_heard_from_it_since():

@@ -45,6 +45,14 @@ def test_nothing_is_given_up_that_can_be_had(told, silent, lost, why):
         judge(told, silent, lost, members_count=3)
 
 
+def test_nodes_without_drives_stop_a_rebuild_only_if_they_may_be_most_voters():
+    failed = standing(1, 7, awaits_drives=True, fence=1)
+    judge([failed, standing(2, 7, has_etcd=True, member_generation=1)], [], [], members_count=3)
+    for other in (standing(2, 7), standing(2, 7, has_etcd=True, member_generation=0)):
+        with pytest.raises(InvalidArgument, match=r"no drive of n1 works.* --without n1"):
+            judge([failed, other], [], [], members_count=3)
+
+
 def node(address, etcd, revision, peers=(), recoveries=0):
     """Return a client for a node whose mirror is at `revision`, beside an external etcd."""
     items = [Item(CLUSTER_KEY, b"c", 1), Item("key", b"%d" % revision, revision)]
