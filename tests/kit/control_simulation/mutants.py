@@ -72,7 +72,7 @@ MUTANTS: Final = {
         _CONTROL + "rebuild_rules.judge",
         "_require_fences(states)",
         "pass",
-        seed=0,
+        seed=2,
         violation="two clusters",
         module="tests.sim.failed_drives",
     ),
