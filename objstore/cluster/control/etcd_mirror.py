@@ -93,6 +93,7 @@ class EtcdMirror:
         jitter: random.Random,
         on_fatal: Callable[[Exception], None],
         is_rebuilt_if_lost: Callable[[], bool] = bool,
+        changes: Changes | None = None,
     ) -> None:
         """`is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
         self.is_rebuilt_if_lost: Final = is_rebuilt_if_lost
@@ -118,7 +119,7 @@ class EtcdMirror:
         self._state = _CHANGING
         self._is_behind = False
         self._publish: Callable[[int], None] = lambda _generation: None
-        self.changes = Changes()
+        self.changes = changes or Changes()
         """Notified when the mirror advances or stops following etcd. A node replaces it with that of its peers."""
         self.loaded = asyncio.Event()
         """Set once the mirror has caught up for the first time since startup, from etcd or from a peer connected to etcd."""

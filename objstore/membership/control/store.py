@@ -103,10 +103,14 @@ async def open_cluster_control(
         )
         control = await enter(
             EtcdMirror(
-                path, source, jitter=jitter, on_fatal=on_fatal, is_rebuilt_if_lost=setting.is_on
+                path,
+                source,
+                jitter=jitter,
+                on_fatal=on_fatal,
+                is_rebuilt_if_lost=setting.is_on,
+                changes=peers.changes,
             )
         )
-        control.changes = peers.changes
         if is_managed:
             control.raise_fence(await asyncio.to_thread(location.fence))
             await setting.refresh(control)
