@@ -26,6 +26,7 @@ __all__ = [
     "Pacer",
     "TaskScope",
     "TaskSupervisor",
+    "TimedEvent",
     "background",
     "cancel_and_wait",
     "gather",
@@ -74,27 +75,50 @@ async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
     """Wait until `event` is set, for at most `timeout_s` unless that is None. Return False after a timeout."""
     if timeout_s is None or event.is_set():
         return await event.wait()
-    # `asyncio.timeout` would cancel the task and raise two exceptions, which costs more than most rounds of a loop.
-    loop = asyncio.get_running_loop()
-    woken: asyncio.Future[bool] = loop.create_future()
-    timer = loop.call_later(timeout_s, lambda: None if woken.done() else woken.set_result(False))
-    (waiters := event._waiters).append(woken)  # noqa: SLF001 - as in `Event.wait`
+    if isinstance(event, TimedEvent):
+        return await event.wait_at_most(timeout_s)
     try:
-        return await woken
-    finally:
-        timer.cancel()
-        waiters.remove(woken)
+        async with asyncio.timeout(timeout_s):
+            return await event.wait()
+    except TimeoutError:
+        return False
+
+
+class TimedEvent(asyncio.Event):
+    """For waits that usually time out. `asyncio.timeout` cancels the task, which costs more than most periodic checks."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._timed: list[asyncio.Future[bool]] = []
+
+    def set(self) -> None:
+        super().set()
+        for woken in self._timed:
+            if not woken.done():
+                woken.set_result(True)
+
+    async def wait_at_most(self, timeout_s: float) -> bool:
+        loop = asyncio.get_running_loop()
+        self._timed.append(woken := loop.create_future())
+        timer = loop.call_later(
+            timeout_s, lambda: None if woken.done() else woken.set_result(False)
+        )
+        try:
+            return self.is_set() or await woken
+        finally:
+            timer.cancel()
+            self._timed.remove(woken)
 
 
 class Changes:
     """Announces that some state has changed. Take `next` before reading that state, so that no later change is missed."""
 
     def __init__(self) -> None:
-        self.next = asyncio.Event()
+        self.next = TimedEvent()
 
     def notify(self) -> None:
         self.next.set()
-        self.next = asyncio.Event()
+        self.next = TimedEvent()
 
 
 class Pacer:

@@ -50,6 +50,7 @@ from objstore.rpc.frames import (
 from objstore.rpc.method import CONTROL_METHODS, Method
 from objstore.rpc.router import Deferred, Immediate
 from objstore.rpc.tcp import handed_over
+from objstore.tasks import TimedEvent
 
 __all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
 
@@ -109,7 +110,7 @@ class FramedConnection:
     ) -> None:
         self.peer = peer
         """The name from the peer's handshake."""
-        self.closed = asyncio.Event()
+        self.closed = TimedEvent()
         """Set when the stream has ended."""
         self._stream = stream
         self._handle = handle

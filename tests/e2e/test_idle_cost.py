@@ -12,17 +12,12 @@ import pytest
 
 from objstore.tasks import QUIET_S
 from tests.kit.machines.layouts import TINY
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.machines.wakeup_counts import prepare_counting
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system
-HOOK = """
-from pathlib import Path
-from tests.kit.machines.wakeup_counts import install
-
-install(Path(__file__).parent)
-"""
 
 
 def await_budgets(folder, budgets):
@@ -47,8 +42,7 @@ def await_budgets(folder, budgets):
 
 
 def check_idle(folder, nodes, main, worker):
-    (folder / "objstore").symlink_to(CURRENT / "objstore")
-    (folder / "sitecustomize.py").write_text(HOOK)
+    prepare_counting(folder)
     with MixedCluster(folder / "store", nodes=nodes, tuned=TINY) as store:
         for node in store.nodes:
             store.start(node, folder, ["--workers", "1" if node else "2"])

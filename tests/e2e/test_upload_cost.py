@@ -13,18 +13,13 @@ import pytest
 
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.layouts import TINY
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.machines.tuning import BUSY_MACHINE
+from tests.kit.machines.wakeup_counts import prepare_counting
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system
-HOOK = """
-from pathlib import Path
-from tests.kit.machines.wakeup_counts import install
-
-install(Path(__file__).parent)
-"""
 ROUNDS = 5
 CATALOG = {"led.submit": 1, "replicas.deliver": 8, "log syncs": 3}
 SHARDS = {"files": 3, "links": 0, "shard syncs": 6, "bulk drive.write": 2}
@@ -34,8 +29,7 @@ SHARDS = {"files": 3, "links": 0, "shard syncs": 6, "bulk drive.write": 2}
 def store(tmp_path_factory):
     require("etcd")
     folder = tmp_path_factory.mktemp("upload-cost")
-    (folder / "objstore").symlink_to(CURRENT / "objstore")
-    (folder / "sitecustomize.py").write_text(HOOK)
+    prepare_counting(folder)
     with MixedCluster(folder / "store", tuned=TINY | BUSY_MACHINE) as cluster:
         cluster.start_all(folder, ["--workers", "1"])
         cluster.client(0, attempts=10).create_bucket(Bucket="bucket")

@@ -176,8 +176,7 @@ def test_a_quiet_loop_runs_after_each_change_and_at_most_once_per_tick():
 
 
 def test_waiting_for_an_event_ends_by_timeout_by_cancellation_or_when_it_is_set():
-    async def scenario():
-        event = asyncio.Event()
+    async def scenario(event):
         assert not await tasks.wait_for_event(event, 1)
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(tasks.wait_for_event(event, 5), 1)
@@ -186,7 +185,9 @@ def test_waiting_for_an_event_ends_by_timeout_by_cancellation_or_when_it_is_set(
         assert await tasks.wait_for_event(event, 0)
         assert "waiters" not in repr(event)
 
-    run_in_virtual_time(scenario())
+    run_in_virtual_time(scenario(asyncio.Event()))
+    run_in_virtual_time(scenario(timed := tasks.TimedEvent()))
+    assert not timed._timed
 
 
 def serving(*fatal):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,7 +17,7 @@ from objstore.cluster.failure_detector import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import NodeId
-from objstore.tasks import QUIET_S, Changes, until_tick, wait_for_event
+from objstore.tasks import QUIET_S, Changes, TimedEvent, until_tick, wait_for_event
 
 __all__ = ["LivenessMonitor"]
 
@@ -38,7 +37,7 @@ class LivenessMonitor:
     def __init__(self, clock: Clock, settings: DetectorSettings) -> None:
         self._clock = clock
         self._detector = FailureDetector(settings)
-        self._wakeup = asyncio.Event()
+        self._wakeup = TimedEvent()
         self.heartbeats: Counter[str] = Counter()
         """How often each node has responded since this process started."""
         self.changes = Changes()

@@ -46,6 +46,8 @@ class Peers:
         detector: DetectorSettings = _DEFAULT_DETECTOR,
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
+        *,
+        drives_digest: Callable[[], int] = int,
     ) -> None:
         """`take` allocates buffers for large payloads. `roster` lists the cluster's nodes, by default those in `--join`."""
         about = local.about
@@ -70,7 +72,7 @@ class Peers:
         """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result."""
-        self.drives_digest: Callable[[], int] = int
+        self._drives_digest = drives_digest
         self.expelled = local.expelled
         """The IDs of the nodes that `cluster recover` declared permanently lost. If one sends a request, it is disconnected."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
@@ -171,7 +173,7 @@ class Peers:
                 peer.on_incoming()
 
     def _beat(self, _request: None) -> Beat:
-        return Beat(self.local.clock.now(), self.control_position(), self.drives_digest())
+        return Beat(self.local.clock.now(), self.control_position(), self._drives_digest())
 
     async def _report(self, _request: None) -> DiscoveryReport:
         return self.roster.report(self.addresses)

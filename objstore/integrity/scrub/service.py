@@ -26,7 +26,7 @@ from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge
 from objstore.rpc.router import Router
 from objstore.service.lost_data import LISTED, NEW
-from objstore.tasks import until_tick, wait_for_event
+from objstore.tasks import TimedEvent, until_tick, wait_for_event
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
@@ -54,7 +54,7 @@ class Scrub:
         self.state = ScrubState()
         """As of the last `refresh`."""
         self.unrecoverable_count = 0
-        self.wake = asyncio.Event()
+        self.wake = TimedEvent()
         self._search = _DamageSearch(self)
         self.jobs = (_Scrubber(self), _ScrubStatus(self), self._search)
         self._findings = Findings(parts.control)
@@ -230,7 +230,7 @@ class _DamageSearch(Job):
     def __init__(self, scrub: Scrub) -> None:
         super().__init__()
         self._scrub = scrub
-        self.wake = asyncio.Event()
+        self.wake = TimedEvent()
         self._searched: set[tuple[str, int]] = set()
         self._pause_s = self._ended_s = 0.0
 

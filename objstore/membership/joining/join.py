@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
@@ -47,7 +47,11 @@ _log = structlog.get_logger("objstore.peers")
 
 @asynccontextmanager
 async def listening(
-    cluster: ClusterSettings, roster: Roster, clock: Clock, readiness: Readiness
+    cluster: ClusterSettings,
+    roster: Roster,
+    clock: Clock,
+    readiness: Readiness,
+    drives_digest: Callable[[], int] = int,
 ) -> AsyncIterator[Peers]:
     """Listen on the peer address and dial the nodes of the roster, for the length of the block. Raises `StartupError`."""
     if cluster.cluster_secret_file is None:
@@ -57,7 +61,9 @@ async def listening(
         _log.warning("cluster_secret_open", cause=problem)
     sockets = await bind_peer_address(roster.address, partial(report_wait, readiness))
     local = _local_node(cluster, secrets, roster.node_id, clock, roster.founders)
-    async with Peers(local, sockets, take=_buffers(), roster=roster) as peers:
+    async with Peers(
+        local, sockets, take=_buffers(), roster=roster, drives_digest=drives_digest
+    ) as peers:
         yield peers
 
 

@@ -31,7 +31,7 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.tasks import QUIET_S, supervise, until_tick, wait_for_event
+from objstore.tasks import QUIET_S, TimedEvent, supervise, until_tick, wait_for_event
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
@@ -60,8 +60,12 @@ class CoordinatorDriver:
         layout: Callable[[], Layout | None],
         has_failed: HasFailed,
         clock: Callable[[], float],
+        is_calm: Callable[[], bool] = bool,
     ) -> None:
-        """`layout` returns the catalog layout, or None until bootstrap is complete. `clock` returns monotonic seconds."""
+        """`layout` returns the catalog layout, or None until bootstrap is complete. `clock` returns monotonic seconds.
+
+        `is_calm` returns whether all nodes respond and the coordinator accepts reports. Call `wake` when that may have ended.
+        """
         self._control = control
         self._node = node
         self._layout = layout
@@ -74,11 +78,10 @@ class CoordinatorDriver:
         """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
         self._early: dict[NodeId, tuple[NodeReport, float]] = {}
         """The status reports that arrived before this node was ready to act as coordinator, each with its arrival time."""
-        self._wake_step = asyncio.Event()
-        self._wake_jobs = asyncio.Event()
-        self._wake_probe = asyncio.Event()
-        self.is_calm: Callable[[], bool] = bool
-        """Returns whether all nodes respond and the coordinator accepts reports. Call `wake` when that may have ended."""
+        self._wake_step = TimedEvent()
+        self._wake_jobs = TimedEvent()
+        self._wake_probe = TimedEvent()
+        self._is_calm = is_calm
 
     def wake(self) -> None:
         """Run the coordinator election and leader assignment now, instead of at the next periodic run."""
@@ -174,7 +177,7 @@ class CoordinatorDriver:
             await self.attempt(activity, _within(timeout_s, work))
             failures = failures + 1 if activity in self._problems else 0
             calm_s = CALM_PROBE_S if activity == "probe" else TICK_S
-            if failures or not self.is_calm():
+            if failures or not self._is_calm():
                 pause_s = RETRY_S if 0 < failures <= QUICK_RETRIES else until_tick(TICK_S)
             else:
                 pause_s = until_tick(calm_s if self.is_coordinator else QUIET_S)

@@ -26,7 +26,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
 from objstore.rpc.router import Router
-from objstore.tasks import supervise, until_tick, wait_for_event
+from objstore.tasks import TimedEvent, supervise, until_tick, wait_for_event
 
 __all__ = ["REJOINED", "Coordination"]
 
@@ -72,7 +72,7 @@ class Coordination:
         self._relay_number = 0
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
         """For each connected peer, the list of online local replicas that it last received. A disconnect clears the entry."""
-        self._report_now = asyncio.Event()
+        self._report_now = TimedEvent()
         host.on_change_to_report = self._report_now.set
         partitions.on_coordinator = self.wake
         self.driver = CoordinatorDriver(
@@ -81,8 +81,8 @@ class Coordination:
             layout=lambda: partitions.layout if self._is_bootstrapped else None,
             has_failed=self._has_failed,
             clock=clock,
+            is_calm=self._is_calm,
         )
-        self.driver.is_calm = self._is_calm
 
     def register(self, router: Router) -> None:
         router.register_immediate(REPORT, self._receive_report)
@@ -95,7 +95,7 @@ class Coordination:
         await supervise(
             partial(self.driver.run, (self.finish_bootstrap, *duties)),
             partial(_repeat_report, self.report, self._report_now),
-            partial(_repeat_report, self._announce, asyncio.Event()),
+            partial(_repeat_report, self._announce, TimedEvent()),
         )
 
     def wake(self) -> None:

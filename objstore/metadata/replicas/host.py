@@ -49,7 +49,7 @@ from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
-from objstore.tasks import wait_for_event
+from objstore.tasks import TimedEvent, wait_for_event
 
 __all__ = ["AssignmentTable", "ReplicaHost"]
 
@@ -103,7 +103,7 @@ class ReplicaHost:
         self._unassigned: frozenset[PartitionId] = frozenset()
         """Partitions that need a new leader, but cannot get one because the control store has no space for the assignment."""
         self._changed = asyncio.Event()
-        self._wake = asyncio.Event()
+        self._wake = TimedEvent()
         self._publish: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
         self._publish_full: Callable[[Collection[PartitionId]], None] = lambda *_: None
 

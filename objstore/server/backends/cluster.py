@@ -6,7 +6,7 @@ Startup order: peers, control store (which has the cluster ID), directories, cat
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
@@ -233,10 +233,16 @@ class ClusterBackend(Backend):
 
 
 async def open_control_plane(
-    process: Process, settings: Settings, secrets: Sequence[ClusterSecret], diagnosis: Diagnosis
+    process: Process,
+    settings: Settings,
+    secrets: Sequence[ClusterSecret],
+    diagnosis: Diagnosis,
+    drives_digest: Callable[[], int] = int,
 ) -> tuple[Peers, ClusterControl, ServingLeases, DataDirectories]:
     """Join the cluster, and register this node and its drives."""
-    peers, etcd, owner = await join_cluster_node(process, settings, secrets, diagnosis.serve)
+    peers, etcd, owner = await join_cluster_node(
+        process, settings, secrets, diagnosis.serve, drives_digest
+    )
     control = etcd.home.control
     leases = ServingLeases(
         owner.node, control, peers.others, lambda: peers.roster.records, boot_time_s
@@ -256,8 +262,13 @@ async def open_control_plane(
 async def open_cluster(process: Process, settings: Settings) -> Backend:
     """Join the cluster. Return when every metadata partition has a leader."""
     secrets, diagnosis = _secrets(settings), Diagnosis(process.readiness)
+    directories: DataDirectories | None = None
+
+    def digest() -> int:
+        return 0 if directories is None else digest_of(*published_directories(directories))
+
     peers, etcd, leases, directories = await open_control_plane(
-        process, settings, secrets, diagnosis
+        process, settings, secrets, diagnosis, digest
     )
     control, retrying = etcd.home.control, RetryingControlStore(etcd.home.control)
     process.readiness.step = "opening the catalog"
@@ -266,7 +277,6 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     )
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
-    peers.drives_digest = lambda: digest_of(*published_directories(directories))
     await drives.poll()
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))

@@ -55,7 +55,8 @@ async def join_cluster_node(
     process: Process,
     settings: Settings,
     secrets: Sequence[ClusterSecret],
-    on_listening: Callable[[Peers], None] = lambda _peers: None,
+    on_listening: Callable[[Peers], None],
+    drives_digest: Callable[[], int],
 ) -> tuple[Peers, ClusterControl, DriveOwner]:
     """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any.
 
@@ -75,7 +76,8 @@ async def join_cluster_node(
         roster, cluster_id = await asyncio.to_thread(
             stored_roster, cluster, node_id, paths, location, had_replica=had_replica
         )
-        peers = await stack.enter_async_context(listening(cluster, roster, clock, readiness))
+        listener = listening(cluster, roster, clock, readiness, drives_digest)
+        peers = await stack.enter_async_context(listener)
         peers.refresh(cluster_id)
         peers.payload_budget.limit_bytes = (memory_limit() or inf) * PEERS_SHARE
         on_listening(peers)

@@ -13,6 +13,7 @@ from typing import Any
 
 import uvloop
 
+import objstore
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.peers.bulk_pool import BulkPool
 from objstore.metadata.replicas.transaction import Transaction
@@ -21,9 +22,21 @@ from objstore.rpc.frames import Request
 from objstore.storage.new_files import NewFiles
 from objstore.storage.shard_directory import ShardDirectory
 
-__all__ = ["install"]
+__all__ = ["install", "prepare_counting"]
 
 _counts: Counter[str] = Counter()
+_HOOK = f"""
+from pathlib import Path
+from {__name__} import install
+
+install(Path(__file__).parent)
+"""
+
+
+def prepare_counting(folder: Path) -> None:
+    """Make `folder` a source tree whose servers write their counts there."""
+    (folder / "objstore").symlink_to(Path(objstore.__file__).parent)
+    (folder / "sitecustomize.py").write_text(_HOOK)
 
 
 def install(folder: Path) -> None:
