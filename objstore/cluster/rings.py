@@ -7,6 +7,7 @@ ring and decides again whether a change is still needed.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import lru_cache
 
 import structlog
 
@@ -58,16 +59,22 @@ def ring_version(key: str) -> int:
     return int(key.rpartition("/")[2])
 
 
+@lru_cache(maxsize=2)
+def _decode(value: bytes) -> Ring:
+    """Periodic jobs keep reading the current data ring and metadata ring."""
+    return Ring.decode(value)
+
+
 async def read_rings(control: ControlStore, prefix: str) -> dict[int, Ring]:
     """Return all versions of a ring, oldest first."""
-    rings = [Ring.decode(item.value) for item in await control.list(prefix)]
+    rings = [_decode(item.value) for item in await control.list(prefix)]
     return {ring.version: ring for ring in rings}
 
 
 async def newest_ring(control: ControlStore, prefix: str) -> Ring | None:
     """Return the newest version of a ring, or None if none was published. Older versions are not decoded."""
     items = await control.list(prefix)
-    return Ring.decode(max(items, key=lambda item: item.key).value) if items else None
+    return _decode(max(items, key=lambda item: item.key).value) if items else None
 
 
 async def is_balanced(control: ControlStore, ring_version: int) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from objstore.model.names import DriveId
@@ -61,6 +62,8 @@ class Quorum(NamedTuple):
         if kind == "drive_after_node":
             nodes = [place.node for place in self.places]
             return self.without("node", max(nodes, key=nodes.count, default="")).limit("drive")
+        if kind == "drive":
+            return spare if len([p for p in self.places if p.drive]) > spare else UNLIMITED
         domains = Counter(filter(None, (getattr(place, kind) for place in self.places)))
         for lost, count in enumerate(sorted(domains.values(), reverse=True)):
             if (spare := spare - count) < 0:
@@ -91,10 +94,14 @@ def ring_quorums(
     return {
         Quorum(tuple(left[n] for n in row if n in left), scheme.k)
         for scheme in schemes
-        for row in {
-            tuple(sorted(row[: scheme.width])) for row in ring.table_for(scheme.width).rows()
-        }
+        for row in _drive_sets(ring, scheme.width)
     }
+
+
+@lru_cache(maxsize=4)
+def _drive_sets(ring: Ring, width: int) -> tuple[tuple[int, ...], ...]:
+    """Return the distinct sets of members that hold a block of this width. The health job needs them every minute."""
+    return tuple({tuple(sorted(row[:width])) for row in set(ring.table_for(width).rows())})
 
 
 def layout_quorums(ring: Ring, schemes: Iterable[Scheme]) -> set[Quorum]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain, combinations
 from typing import Final, NamedTuple
@@ -111,6 +111,7 @@ class StoreState:
 
 def loss_limits(state: StoreState, *, only_drives: bool = False) -> Sequence[LossLimits]:
     """Return the limits for no data loss, for reads, for writes, and for no loss of older writes."""
+    state = replace(state, voters=set(state.voters))  # Many partitions have the same voters.
     places = [*state.places.values(), *(place for group in state.voters for place in group.online)]
     kinds: list[Kind] = ["drive"]
     if any(place.node for place in places):
