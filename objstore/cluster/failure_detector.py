@@ -224,10 +224,18 @@ class FailureDetector:
         due = [when for peer in self._peers.values() if (when := self._due(peer)) is not None]
         return min(due, default=None)
 
+    def is_calm_until(self, when: Instant) -> bool:
+        """Return True only if peers are monitored, and no timeout ends by `when`. This is cheaper than `next_deadline`."""
+        oldest = when - self._settings.suspect_ms
+        return bool(self._peers) and all(
+            peer.last_seen_at > oldest and peer.first_refused_at is None
+            for peer in self._peers.values()
+        )
+
     def handle_timer(self, now: Instant) -> Sequence[Transition]:
         """Move each peer whose timeout has expired along ALIVE, SUSPECT, DOWN, OUT. Return one transition for each step taken."""
         self._advance(now)
-        planned = self.next_deadline()
+        planned = None if self.is_calm_until(self._now) else self.next_deadline()
         if planned is None or planned > self._now:
             return []
         self.loop_lag(self._now, self._now - planned)

@@ -72,6 +72,8 @@ T = TypeVar("T")
 _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 
 FAST_POLL_S: Final = 0.05
+_STAGGER_S: Final = 0.002
+"""The threads poll one after another. Together, they would wait for the GIL after each system call."""
 NEAR_RESERVE_BYTES: Final = 32 * MIB
 """The monitor polls a drive faster once its free space is within this many bytes of the reserve that must stay free."""
 FAST_POLLS: Final = 100
@@ -235,6 +237,7 @@ class DriveMonitor:
     def _poll(self, data_dir: DataDirectory, last: _Health, stopped: Event) -> _Health:
         """Check a directory, and repeat that while it is in service and nothing is wrong. Blocks."""
         health, checked = last, None
+        lead_s = _STAGGER_S * (1 + self._dirs.listed.index(data_dir))
         while (drive := data_dir.drive) is not None:
             drive.checks.begin(monotonic())
             try:
@@ -249,7 +252,7 @@ class DriveMonitor:
                 or drive.failure
                 or self._replicas.fault_of(data_dir.drive_id)
                 or self._control.was_full(data_dir.drive_id)
-                or stopped.wait(-monotonic() % timeouts.current.drive_poll_s)
+                or stopped.wait(-(monotonic() + lead_s) % timeouts.current.drive_poll_s)
             ):
                 return health
         return self._check(data_dir)

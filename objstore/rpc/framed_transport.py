@@ -142,6 +142,8 @@ class FramedConnection:
             raise
         finally:
             self._waiting.pop(request_id, None)
+            if is_control and not self._waiting:
+                self._set_timer(inf)  # It would wake an idle process between two heartbeats.
             response.cancel()  # If it has an error that was never awaited, this keeps asyncio from logging it.
 
     def submit(self, method: Method[T, R], request: T) -> asyncio.Future[R]:

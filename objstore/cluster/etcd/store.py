@@ -29,7 +29,7 @@ from objstore.cluster.etcd.membership import member_nodes
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.model.errors import HistoryForgotten, Unavailable, check
-from objstore.tasks import background
+from objstore.tasks import background, until_tick
 
 __all__ = ["EtcdControlStore"]
 
@@ -282,8 +282,9 @@ class EtcdControlStore:
 
     async def _next_changes(self, stream: WatchStream) -> Sequence[Change] | None:
         """Return the next changes, or None when the watch must be opened again."""
+        quarter_s = self._settings.watch_probe_s / 4
         try:
-            async with asyncio.timeout(self._settings.watch_probe_s):
+            async with asyncio.timeout(3 * quarter_s + until_tick(quarter_s)):
                 replies = await stream.receive()
         except TimeoutError:
             return await self._probe(stream)

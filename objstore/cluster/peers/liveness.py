@@ -101,8 +101,10 @@ class LivenessMonitor:
                 self._report(transition)
 
     def _pause_s(self) -> float:
-        deadline, tick_s = self._detector.next_deadline(), until_tick(_POLL_S)
-        if deadline is None:
+        tick_s = until_tick(_POLL_S)
+        if self._detector.is_calm_until(Instant(self._now() + int(tick_s * 1000))):
+            return tick_s
+        if (deadline := self._detector.next_deadline()) is None:
             return until_tick(QUIET_S)
         return min(max((deadline - self._now()) / 1000, 0.001), tick_s)
 

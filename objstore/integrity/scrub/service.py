@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import SCRUB_KEY
 from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.findings import Finding, Findings
 from objstore.integrity.scrub.parts import ScrubParts
@@ -186,7 +187,11 @@ class _Scrubber(Job):
     async def work(self) -> JobState:
         scrub = self._scrub
         scrub.wake.clear()
-        state = await change_state(scrub.parts.control, self._start_if_due)
+        control, state = scrub.parts.control, ScrubState()
+        self._start_if_due(state)
+        # Until the first pass there is no item, and reading a missing item asks etcd.
+        if state.current or await control.list(SCRUB_KEY, limit=1):
+            state = await change_state(control, self._start_if_due)
         if state.current is not None and not state.is_paused:
             from objstore.integrity.scrub.run import ScrubPass  # noqa: PLC0415 - see the module docstring
 

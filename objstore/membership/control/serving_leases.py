@@ -72,6 +72,19 @@ _CONFIRM: Final = Method[tuple[int, ...], dict[str, float]]("control.confirm", 5
 _log = structlog.get_logger("objstore.control")
 
 
+class _Electorate:
+    """Release 0.2.0 also counts nodes without data. Majorities overlap only if all nodes count the same ones."""
+
+    def __init__(self, members: tuple[NodeRecord, ...]) -> None:
+        self.members = members
+        self.is_mixed = any(0 < member.level < _LONG_LEASE_LEVEL for member in members)
+        self.voters: dict[str, NodeRecord] = {
+            m.node_id: m
+            for m in members
+            if (m.has_drives and m.out != REMOVED if self.is_mixed else m.is_data_node)
+        }
+
+
 class ServingLeases:
     """Renews the lease of one node, grants those of its peers, and waits for them after a change. Use it from one event loop."""
 
@@ -92,6 +105,7 @@ class ServingLeases:
         self._mirror = mirror
         self._peers = peers
         self._members = members
+        self._last_electorate = _Electorate(())
         self._now_s = now_s
         self._started_s = now_s()
         self._end_s = 0.0
@@ -260,17 +274,16 @@ class ServingLeases:
         await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
-        """Release 0.2.0 also counts nodes without data. Majorities overlap only if all nodes count the same ones."""
-        if self._is_mixed():
-            return {m.node_id: m for m in self._members() if m.has_drives and m.out != REMOVED}
-        return {m.node_id: m for m in self._members() if m.is_data_node}
+        return self._electorate().voters
 
-    def _is_mixed(self) -> bool:
-        return any(0 < member.level < _LONG_LEASE_LEVEL for member in self._members())
+    def _electorate(self) -> _Electorate:
+        if (members := tuple(self._members())) != self._last_electorate.members:
+            self._last_electorate = _Electorate(members)
+        return self._last_electorate
 
     def _is_majority(self, nodes: Collection[str]) -> bool:
         voters = self._voters()
-        return 2 * sum(node in voters for node in nodes) > len(voters)
+        return 2 * len(voters.keys() & nodes) > len(voters)
 
     def _sources(self) -> Sequence[RemoteNode | None]:
         """Return the peers to ask in this round. None stands for etcd."""
@@ -288,7 +301,8 @@ class ServingLeases:
 
     def _usable_s(self) -> float:
         """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
-        return _USABLE_SHARE * (_OLD_LEASE_S if self._is_mixed() else timeouts.current.lease_s)
+        is_mixed = self._electorate().is_mixed
+        return _USABLE_SHARE * (_OLD_LEASE_S if is_mixed else timeouts.current.lease_s)
 
     async def _renew_at(self, source: RemoteNode | None) -> None:
         asked_s = self._now_s()
@@ -339,4 +353,6 @@ class ServingLeases:
 
 
 def _release(pending: Counter[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:
-    pending -= Counter([source])
+    pending[source] -= 1
+    if not pending[source]:
+        pending.pop(source)
