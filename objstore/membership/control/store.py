@@ -105,10 +105,10 @@ async def open_cluster_control(
             jitter=jitter,
             on_fatal=on_fatal,
             is_rebuilt_if_lost=setting.is_on,
+            changes=peers.changes,
         )
         control, location, temporary = await asyncio.to_thread(open_mirror, setup.location, create)
         await enter(control)
-        control.changes = peers.changes
         if is_managed:
             control.raise_fence(await asyncio.to_thread(location.fence))
             await setting.refresh(control)
