@@ -40,7 +40,7 @@ class WrongVolumes(Scenario):
             self._start(host)
             await self._wait(self._chance.choice([0, 1, 12]))
             if 2 * count == len(hosts):
-                await self._restart_in_a_tie()
+                await self._expect_tie()
             if 2 * count > len(hosts) and not await self._wait(60, lambda: hosts[0].node):
                 raise Violation("no service: most nodes have their original volumes")
         cluster.acknowledged = changes
@@ -48,13 +48,10 @@ class WrongVolumes(Scenario):
         if cluster.events["node_exited"] or "out of range" in "".join(cluster.trace):
             raise Violation("two clusters: one has made a node or an etcd member of the other exit")
 
-    async def _restart_in_a_tie(self) -> None:
-        for host in self._hosts:
-            self._crash(host)
-        self._restore()
-        await self._wait(10)
+    async def _expect_tie(self) -> None:
+        await self._wait(15)
         if self.cluster.etcd.servers:
-            raise Violation("two clusters: an etcd starts although each has half of the nodes")
+            raise Violation("two clusters: an etcd runs although each has half of the nodes")
         for host in self._hosts:
             if "wrong volumes" not in host.readiness.notices().get("etcd-member", ""):
                 raise Violation(f"false status: {host} does not say what it waits for")

@@ -3,7 +3,7 @@
     * No member starts with an etcd version that does not fit its data or the other members.
     * Two clusters that were created at the same addresses have the same etcd IDs, so their members would mix their logs. A member
       therefore stops while most nodes belong to another cluster, and the members of that cluster wait until it has stopped.
-      If each cluster has half of the nodes, an etcd that serves continues, and no other starts.
+      If each cluster has half of the nodes, both stop theirs.
     * A member with data simply starts.
     * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size. It
       joins as a learner, which has no vote, and is promoted when it has caught up. If that fails, the learner is removed again.
@@ -284,7 +284,9 @@ class LocalMember:
         return [] if found.has_data else await self._on_drive(files.bootstrap_options)
 
     def _is_outnumbered(self) -> bool:
-        return 2 * len(self._cluster.foreign_nodes()) > len(self._nodes)
+        """A single foreign node stops nothing, because it waits in its start while no peer accepts it."""
+        count = len(self._cluster.foreign_nodes())
+        return count > 1 and 2 * count >= len(self._nodes)
 
     async def _meets_other_cluster(self) -> bool:
         """A foreign member is harmless if this cluster's etcd already serves beside it."""
@@ -293,8 +295,7 @@ class LocalMember:
             return bool(urls)
         if any(part.is_serving for part in (await self._reports()).values()):
             return False
-        is_tie = 2 * len(urls) == len(self._nodes)
-        return is_tie or bool(await running_versions(urls, self._credentials.client_context))
+        return bool(await running_versions(urls, self._credentials.client_context))
 
     async def _first_start(self) -> list[str] | None:
         is_trial = await self._cluster.awaits_admission() or bool(self.problem)
