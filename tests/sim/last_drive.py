@@ -32,7 +32,12 @@ class LastDrive(Scenario):
             while not all(each.position.recoveries for each in mirrors):  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
         founder = next(host for host in hosts if host.member)
-        founder.process.disk_s = self._chance.uniform(0, 0.5)
+        if self._chance.random() < 0.3:
+            founder.process.disk_s = self._chance.uniform(0, 0.5)
+        else:
+            decided = asyncio.Event()
+            cluster.on_event["control_store_begins_anew"] = lambda _host: decided.set()
+            founder.detection = decided.wait
         self._fail(founder, founder.drives[1])
         await self._wait(8)
         for host in hosts:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from math import inf
@@ -77,6 +77,8 @@ class Host:
         self.node: Node | None = None
         self.readiness = Readiness()
         self.failed: list[Path] = []
+        self.detection: Callable[[], Awaitable[object]] = partial(asyncio.sleep, 0.3)
+        """Returns when the node notices that a drive has failed."""
         self._settings, self._etcd, self._is_coordinator = settings, etcd, is_coordinator
         self._databases: list[tuple[str, apsw.Connection]] = []
         self._drives_changed = asyncio.Event()
@@ -207,7 +209,7 @@ class Host:
                     etcd.home.join()
             await changed.wait()
             lost = [each.drive_id for each in directories.listed if each.directory in self.failed]
-            await asyncio.sleep(0.3)
+            await self.detection()
             for drive in lost:
                 etcd.home.lose(drive)
 

@@ -30,7 +30,7 @@ MUTANTS: Final = {
         _CONTROL + "rebuild_rules.decide",
         "    is_lost =",
         "    needed -= reports.keys() - present.keys()\n    is_lost =",
-        seed=28,
+        seed=135,
     ),
     "second-outage-is-settled-at-once": Mutant(
         _CONTROL + "auto_rebuild.AutoRebuild.settle",
@@ -48,16 +48,16 @@ MUTANTS: Final = {
         _CONTROL + "serving_leases.ServingLeases.propagate",
         "raise public_error(UNCONFIRMED)",
         "pass",
-        seed=36,
+        seed=89,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=1
+        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=3
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
         _CONTROL + "location.ControlLocation.fence",
         "return max",
         "return 0 * max",
-        seed=2,
+        seed=212,
         violation="no service",
     ),
     "fence-need-not-be-stored": Mutant(
