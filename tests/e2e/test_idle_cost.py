@@ -61,7 +61,7 @@ def check_idle(folder, nodes, main, worker):
 def test_one_directory(tmp_path):
     main, worker = (
         {"timers": 24, "handoffs": 5, "calls": 0.5},
-        {"timers": 8, "handoffs": 1, "calls": 1},
+        {"timers": 6, "handoffs": 1, "calls": 1},
     )
     check_idle(tmp_path, 1, main, worker)
 
@@ -69,5 +69,6 @@ def test_one_directory(tmp_path):
 def test_three_nodes(tmp_path):
     require("etcd")
     # Per second, a node sends 4 heartbeats, 2 lease requests, 2 reports and 1 availability poll.
-    main = {"timers": 50, "handoffs": 4, "calls": 12, "store.sites": 0.5, "etcd": 3}
+    main = {"timers": 50, "handoffs": 4, "calls": 12, "store.sites": 0.5, "etcd": 2.6}
+    main |= {"beat": 5, "control.lease": 3, "steward.report": 3}
     check_idle(tmp_path, 3, main, {"timers": 12, "handoffs": 1, "calls": 3, "beat": 1.5})
