@@ -50,6 +50,7 @@ from objstore.rpc.frames import (
 from objstore.rpc.method import CONTROL_METHODS, Method
 from objstore.rpc.router import Deferred, Immediate
 from objstore.rpc.tcp import handed_over
+from objstore.tasks import TimedEvent
 
 __all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
 
@@ -109,7 +110,7 @@ class FramedConnection:
     ) -> None:
         self.peer = peer
         """The name from the peer's handshake."""
-        self.closed = asyncio.Event()
+        self.closed = TimedEvent()
         """Set when the stream has ended."""
         self._stream = stream
         self._handle = handle
@@ -141,6 +142,8 @@ class FramedConnection:
             raise
         finally:
             self._waiting.pop(request_id, None)
+            if is_control and not self._waiting:
+                self._set_timer(inf)  # It would wake an idle process between two heartbeats.
             response.cancel()  # If it has an error that was never awaited, this keeps asyncio from logging it.
 
     def submit(self, method: Method[T, R], request: T) -> asyncio.Future[R]:

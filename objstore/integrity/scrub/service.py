@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
+from objstore.cluster.control.keys import SCRUB_KEY
 from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.findings import Finding, Findings
 from objstore.integrity.scrub.parts import ScrubParts
@@ -26,7 +27,7 @@ from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge
 from objstore.rpc.router import Router
 from objstore.service.lost_data import LISTED, NEW
-from objstore.tasks import until_tick, wait_for_event
+from objstore.tasks import TimedEvent, until_tick, wait_for_event
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
@@ -54,7 +55,7 @@ class Scrub:
         self.state = ScrubState()
         """As of the last `refresh`."""
         self.unrecoverable_count = 0
-        self.wake = asyncio.Event()
+        self.wake = TimedEvent()
         self._search = _DamageSearch(self)
         self.jobs = (_Scrubber(self), _ScrubStatus(self), self._search)
         self._findings = Findings(parts.control)
@@ -186,7 +187,11 @@ class _Scrubber(Job):
     async def work(self) -> JobState:
         scrub = self._scrub
         scrub.wake.clear()
-        state = await change_state(scrub.parts.control, self._start_if_due)
+        control, state = scrub.parts.control, ScrubState()
+        self._start_if_due(state)
+        # Until the first pass there is no item, and reading a missing item asks etcd.
+        if state.current or await control.list(SCRUB_KEY, limit=1):
+            state = await change_state(control, self._start_if_due)
         if state.current is not None and not state.is_paused:
             from objstore.integrity.scrub.run import ScrubPass  # noqa: PLC0415 - see the module docstring
 
@@ -230,7 +235,7 @@ class _DamageSearch(Job):
     def __init__(self, scrub: Scrub) -> None:
         super().__init__()
         self._scrub = scrub
-        self.wake = asyncio.Event()
+        self.wake = TimedEvent()
         self._searched: set[tuple[str, int]] = set()
         self._pause_s = self._ended_s = 0.0
 

@@ -33,6 +33,7 @@ from objstore.cluster.etcd.member_files import write_fence
 from objstore.cluster.folder_io import in_folder
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectory
+from objstore.drives.monitor import DriveState, check_directory
 from objstore.drives.startup_plan import OUTDATED
 from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
 from objstore.model.errors import ObjstoreError, Unavailable
@@ -197,6 +198,13 @@ class ControlDirectory:
         await self._place()
 
     # --- recovery
+
+    async def awaits_drives(self) -> bool:
+        """Return whether no drive works, and no empty one has taken the place of any."""
+        has_started_empty = self._member_at is not None and not self.found_drives
+        if self.has_drive or has_started_empty:
+            return False
+        return not any(await asyncio.gather(*map(_is_replaced, self._listed)))
 
     async def fence(self, recoveries: int, prepare: Callable[[Path], None]) -> bool:
         """Leave every etcd before this rebuild, and call `prepare` with the folder of the stopped member.
@@ -400,6 +408,13 @@ def _mirror_on_drive(directory: Path) -> Path:
     """Like `mirror_file`, but never for a mount point whose drive was unmounted since the monitor's last check."""
     (directory / IDENTITY_NAME).stat()
     return mirror_file(directory)
+
+
+async def _is_replaced(one: DataDirectory) -> bool:
+    with suppress(TimeoutError):
+        state = await in_folder(one.directory / ETCD_FOLDER, partial(check_directory, one))
+        return bool(one.replaces) or state in {DriveState.BLANK, DriveState.NO_CATALOG}
+    return False
 
 
 def _make_member_folder(directory: Path) -> None:

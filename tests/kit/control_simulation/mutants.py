@@ -30,7 +30,7 @@ MUTANTS: Final = {
         _CONTROL + "rebuild_rules.decide",
         "    is_lost =",
         "    needed -= reports.keys() - present.keys()\n    is_lost =",
-        seed=28,
+        seed=135,
     ),
     "second-outage-is-settled-at-once": Mutant(
         _CONTROL + "auto_rebuild.AutoRebuild.settle",
@@ -42,22 +42,22 @@ MUTANTS: Final = {
         _CONTROL + "auto_rebuild.AutoRebuild.settle", "(revision=revision)", "()", seed=7
     ),
     "offline-node-need-not-be-settled": Mutant(
-        _CONTROL + "rebuild_rules._missing_mirrors", " and node.node_id in settled", "", seed=7
+        _CONTROL + "rebuild_rules._missing_mirrors", "node.node_id not in settled", "False", seed=7
     ),
     "change-needs-no-confirmation": Mutant(
         _CONTROL + "serving_leases.ServingLeases.propagate",
         "raise public_error(UNCONFIRMED)",
         "pass",
-        seed=36,
+        seed=89,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=1
+        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=3
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
         _CONTROL + "location.ControlLocation.fence",
         "return max",
         "return 0 * max",
-        seed=2,
+        seed=212,
         violation="no service",
     ),
     "fence-need-not-be-stored": Mutant(
@@ -67,6 +67,14 @@ MUTANTS: Final = {
         seed=11,
         violation="two clusters",
         module="tests.sim.last_drive",
+    ),
+    "operator-overrules-failed-drives": Mutant(
+        _CONTROL + "rebuild_rules.judge",
+        "_require_fences(states)",
+        "pass",
+        seed=2,
+        violation="two clusters",
+        module="tests.sim.failed_drives",
     ),
     "conditional-write-is-repeated": Mutant(
         "objstore.cluster.control.etcd_mirror.EtcdMirror._call",
