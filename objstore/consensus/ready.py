@@ -146,7 +146,7 @@ class ReadState(msgspec.Struct, frozen=True):
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """An event that the caller should write to the server's diagnostic log. The consensus code does no I/O itself."""
+    """An event for the traces of the simulation and the tests. The consensus code does no I/O itself."""
 
     event: str
     detail: dict[str, str | int]
