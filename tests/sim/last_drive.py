@@ -38,7 +38,10 @@ class LastDrive(Scenario):
             decided = asyncio.Event()
             cluster.on_event["control_store_begins_anew"] = lambda _host: decided.set()
             founder.detection = decided.wait
-        self._fail(founder, founder.drives[1])
+        self._fail(founder, last := founder.drives[1])
+        if self._chance.random() < 0.8:  # It reports no free space, so another node rebuilds etcd.
+            last.unlink()
+            last.symlink_to(last)
         await self._wait(8)
         for host in hosts:
             self._crash(host)

@@ -41,9 +41,8 @@ class Subject:
         setup = NodeSetup([new_secret(bytes(32))], None, None, ControlLocation(folder, folder))
         self.node = EtcdNode(setup, self.peers, control, lambda _member: home)
         self.node._is_stopped = False
-        self.node._member = SimpleNamespace(
-            part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
-        )
+        report = MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
+        self.node._member = SimpleNamespace(part=lambda: asyncio.sleep(0, report))
         monkeypatch.setattr(
             "objstore.membership.control.etcd_node.member_nodes", self._member_nodes
         )
