@@ -44,6 +44,7 @@ POLL_S: Final = 0.02
 class WorkerStore:
     """A worker process's access to a catalog file: it reads the file directly, and sends writes to the main process."""
 
+    number: int
     reader: CatalogReader
     writer: RemoteWriter
 
@@ -144,7 +145,7 @@ class WorkerReplicas:
             reader = await asyncio.to_thread(_open, file)
         except (apsw.Error, ObjstoreError, OSError):
             return  # the next request retries, until the main process detects that the file is lost
-        self._open[file.number] = WorkerStore(reader, self._writer)
+        self._open[file.number] = WorkerStore(file.number, reader, self._writer)
 
     def _drop(self, number: int) -> None:
         self._open.pop(number).reader.close()
