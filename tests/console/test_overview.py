@@ -19,7 +19,8 @@ POINTS = [
 def test_the_menu_has_the_groups_of_the_help_and_distinct_icons(go):
     menu = go("overview").get_by_role("navigation", name="Menu")
     menu.get_by_role("list", name="Maintenance").get_by_role("link", name="Scrub").wait_for()
-    assert menu.get_by_role("heading").all_inner_texts() == [*SECTIONS]
+    groups = [name for name in SECTIONS if name != "Migrate from MinIO"]  # That one has no pages.
+    assert menu.get_by_role("heading").all_inner_texts() == groups
     drawings = menu.locator("li path").evaluate_all(
         "paths => paths.map((path) => path.getAttribute('d'))"
     )
