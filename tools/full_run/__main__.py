@@ -89,9 +89,8 @@ def main(
         record.write(journal.checkout, states)
         print(f"test-all: complete. `make release` reads the record {record.PATH}.")
     elif not args.status and any(FAILED in state["counts"] for state in states.values()):
-        (root / record.PATH).unlink(
-            missing_ok=True
-        )  # A test that it lists as skipped may have failed.
+        # A test that an earlier record lists as skipped may have failed.
+        (root / record.PATH).unlink(missing_ok=True)
     return int(not all(states[name]["is_complete"] for name in args.only))
 
 

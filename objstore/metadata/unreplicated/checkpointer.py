@@ -49,7 +49,7 @@ class Checkpointer:
         self._pages_done = 0
         self._is_paused = False
         self._is_disabled = machine.reports_errors_at_sync(path.parent)
-        """The pages of a partial checkpoint must not be lost to a quota (`objstore.sqlite.full_errors`)."""
+        """A quota error at a sync could lose a partial checkpoint's pages (`objstore.sqlite.full_errors`)."""
         self.is_running = False
         self.is_finished = False
         """True once background checkpoints have nearly caught up or are stalled.

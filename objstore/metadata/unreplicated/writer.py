@@ -16,6 +16,7 @@ Guarantees
       is called once, and the file is not touched again. Only WAL recovery at restart decides the outcome. A full drive is
       different: commands that need space get `StorageFull`, deletes are retried alone, and the store keeps running.
     * The WAL is bounded: it is checkpointed in the background (`Checkpointer`) and truncated when the writer is idle.
+      On network and FUSE filesystems, the writer runs every checkpoint itself (`objstore.sqlite.full_errors`).
 """
 
 from __future__ import annotations
