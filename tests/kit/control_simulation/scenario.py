@@ -447,11 +447,11 @@ class Scenario:
         if self._swapped:
             await self._swap_volumes()
         while self._exchanged:
-            unused = [
-                h
-                for h, kind in self._exchanged.items()
-                if kind == "empty" and not any(any(d.iterdir()) for d in h.drives)
-            ]
+            empty = [host for host, kind in self._exchanged.items() if kind == "empty"]
+            unused = [h for h in empty if not any(any(d.iterdir()) for d in h.drives)]
+            if not (unused or await self._wait(30, self._is_healthy)):
+                # etcd was lost before these volumes got a mirror, so a rebuild must wait for the original ones.
+                unused = [h for h in empty if not any(mirror_in(d).revision for d in h.drives)]
             if not unused:
                 await self._expect_service("all links are back, and every node has volumes")
                 await self._wait(5, self._is_healthy)
