@@ -163,6 +163,7 @@ ADDED = {
     "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
     "control.claim": (Method, [pack(["a:1", True])], [pack(True)]),
     "control.evidence": (Method, [b""], [pack(EVIDENCE)]),
+    "control.stored": (Method, [pack([1, 0, 7, 0])], [pack(True)]),
     "control.fence": (Method, [pack(["a:1", 2, True])], [b""]),
     "control.rebuild": (Method, [b""], [b""]),
     "recovery.count": (

@@ -58,6 +58,13 @@ def test_an_operator_replaces_etcd_only_after_the_failed_drives_of_most_members(
         assert reached in run.stdout
 
 
+def test_a_rebuild_keeps_the_writes_of_a_node_without_drives():
+    run = simulate("--count", 4, "--trace", module="tests.sim.temporary_mirror")
+    assert run.stdout.count(": passed") == 4, run.stdout + run.stderr
+    for reached in ("a acknowledged to itself", "etcd number 1 is in use"):
+        assert reached in run.stdout
+
+
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_removed_rule_is_found(name):

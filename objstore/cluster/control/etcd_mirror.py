@@ -83,7 +83,7 @@ Relay = Callable[[EtcdCall], Awaitable[Item | None]]
 class EtcdMirror:
     """A `ControlStore` that reads from a local mirror file of etcd. Use it in `async with`, and keep `follow` running."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keyword-only, and half of them optional
         self,
         path: Path,
         source: ControlSource,
@@ -91,10 +91,15 @@ class EtcdMirror:
         jitter: random.Random,
         on_fatal: Callable[[Exception], None],
         is_rebuilt_if_lost: Callable[[], bool] = bool,
+        confirm_write: Callable[[], Awaitable[None]] | None = None,
         changes: Changes | None = None,
     ) -> None:
-        """Blocks. `is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum."""
+        """Blocks. `is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum.
+
+        A write that has reached the mirror succeeds when `confirm_write` returns.
+        """
         self.is_rebuilt_if_lost: Final = is_rebuilt_if_lost
+        self._confirm_write = confirm_write
         self._source = source
         self._jitter = jitter
         self._on_fatal = on_fatal
@@ -294,6 +299,8 @@ class EtcdMirror:
                 await asyncio.sleep(RETRY_MIN_S * 3)
             else:
                 self._failing_since_s = inf
+                if self._confirm_write and item is not None and call.operation != "get":
+                    await self._confirm_write()
                 return item
 
     async def _relay(self, relay: Relay, call: EtcdCall) -> Item | None:

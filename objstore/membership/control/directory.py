@@ -151,6 +151,10 @@ class ControlDirectory:
         return is_own and self._member_at is not None
 
     @property
+    def is_mirror_on_drive(self) -> bool:
+        return self._mirror_at is not None
+
+    @property
     def is_open(self) -> bool:
         """Whether the member's drive is in service. A new member that stopped at once could cost etcd its quorum."""
         return self._member_at in (self._drives or {}).values()

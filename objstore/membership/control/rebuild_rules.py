@@ -5,7 +5,7 @@ come back. A present node that is not out is a *witness*. The nodes rebuild etcd
 
 1. Most data nodes are witnesses. A client's change is acknowledged when half of them have it, so some witness has it.
 2. Every other node is present or *settled*: after it last responded, the witnesses' mirrors reached the revision of etcd. That
-   covers the changes which a node makes for itself, such as leader assignments, and which only its own mirror must have.
+   covers the changes which a node makes for itself, such as leader assignments, which only one mirror must have.
    A node that is out is no exception, because it can return and write before it is marked in again.
 3. Half of the old etcd's voters respond and have a drive. They record that they left it, so it never has a quorum again.
    After an interrupted rebuild, this applies both to the old etcd and to the one that may have been created.

@@ -46,7 +46,7 @@ from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
 from objstore.tasks import cancel_and_wait, until_tick
 
-__all__ = ["LEASES", "ServingLeases"]
+__all__ = ["CONFIRM", "LEASES", "ServingLeases"]
 
 _USABLE_SHARE: Final = 0.9 / 1.1
 """The holder ends its lease early, because its clock may run 10% slow and a writer's 10% fast. chrony slews by up to 8.3%."""
@@ -66,7 +66,7 @@ _GRANT = Method[str, tuple[int, ...]]("control.lease", timeouts.current.lease_s,
 """Takes the ID of the calling node, and returns the position that it must reach."""
 _RELEASE: Final = Method[str, None]("control.release", 0.5)
 """Takes the ID of a node that has stopped serving, so that no change waits for its lease."""
-_CONFIRM: Final = Method[tuple[int, ...], dict[str, float]]("control.confirm", 5.0)
+CONFIRM: Final = Method[tuple[int, ...], dict[str, float]]("control.confirm", 5.0)
 """Returns when the node has applied a position. The response has the seconds left of each lease that it has granted."""
 
 _log = structlog.get_logger("objstore.control")
@@ -126,7 +126,7 @@ class ServingLeases:
     def register(self, router: Router) -> None:
         router.register_immediate(_GRANT, self._grant)
         router.register(_RELEASE, self._forget_grant)
-        router.register(_CONFIRM, self._confirm)
+        router.register(CONFIRM, self._confirm)
 
     def problem(self) -> str:
         """Return why the node is not ready, or an empty string. A mirror that is behind reports that itself."""
@@ -153,7 +153,7 @@ class ServingLeases:
         async def ask(peer: RemoteNode) -> None:
             node = peer.node_id
             with suppress(ObjstoreError):
-                note(await _CONFIRM.call(peer, tuple(position)))
+                note(await CONFIRM.call(peer, tuple(position)))
                 confirmed.add(node)
 
         note(self._outstanding())

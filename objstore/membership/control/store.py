@@ -37,6 +37,7 @@ from objstore.membership.control.directory import (
     control_task,
     mirror_file,
 )
+from objstore.membership.control.durable_writes import DurableWrites
 from objstore.membership.control.etcd_node import EtcdNode, NodeSetup, managed_etcd
 from objstore.membership.control.location import ControlLocation, locate_control
 from objstore.membership.control.rebuild import Recovery
@@ -105,6 +106,7 @@ async def open_cluster_control(
             jitter=jitter,
             on_fatal=on_fatal,
             is_rebuilt_if_lost=setting.is_on,
+            confirm_write=lambda: durable.confirm(),  # noqa: PLW0108 - it needs the mirror first
             changes=peers.changes,
         )
         control, location, temporary = await asyncio.to_thread(open_mirror, setup.location, create)
@@ -119,7 +121,7 @@ async def open_cluster_control(
         )
         following = control_task(sync.run)
         node = EtcdNode(setup._replace(location=location), peers, control, place)
-        home = node.home
+        home, durable = node.home, DurableWrites(node.home, peers.others)
         recovery = Recovery(home, source, peers.others, clock, node.seat())
         rebuild = AutoRebuild(node, source, peers, recovery, setting)
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
@@ -133,7 +135,7 @@ async def open_cluster_control(
         await enter(following)
         await enter(home)
         await enter(loops)
-        for handlers in (repair, sync, recovery):
+        for handlers in (repair, sync, recovery, durable):
             handlers.register(peers.router)
         if control.cluster:
             await wait_for_event(control.loaded, _FIRST_LOAD_S)

@@ -1,5 +1,7 @@
 """Runs seeds of the control-plane simulation. Exits with 1 at the first that fails, and prints its trace.
 
+A seed replays exactly with the same minor version of Python, because versions of asyncio order their callbacks differently.
+
 python -m tests.kit.control_simulation --seed 1000 --count 500
 python -m tests.kit.control_simulation --seed 1234 --trace
 """
@@ -9,6 +11,7 @@ from __future__ import annotations
 import argparse
 import gc
 import os
+import platform
 import random
 import sys
 import tempfile
@@ -43,6 +46,8 @@ def play(seams: Seams, seed: int, folder: str, options: argparse.Namespace) -> b
     cluster = scenario.cluster
     lines = cluster.trace if options.trace or (failure and not options.keep_going) else []
     counts = f"{loop.now_s - started_s:.0f} s, {loop.steps} steps, {cluster.events['control_store_begins_anew']} rebuilds"
+    if failure:
+        counts += f", Python {platform.python_version()}"
     lines.append(f"seed {seed} ({counts}): {f'FAILED: {failure}' if failure else 'passed'}")
     sys.stdout.write("\n".join([*lines, ""]).replace(f"{folder}/", ""))
     sys.stdout.flush()

@@ -76,6 +76,13 @@ MUTANTS: Final = {
         violation="two clusters",
         module="tests.sim.failed_drives",
     ),
+    "temporary-mirror-is-durable": Mutant(
+        _CONTROL + "durable_writes.DurableWrites.confirm",
+        "self._home.is_mirror_on_drive",
+        "True",
+        seed=1,
+        module="tests.sim.temporary_mirror",
+    ),
     "conditional-write-is-repeated": Mutant(
         "objstore.cluster.control.etcd_mirror.EtcdMirror._call",
         "call.names_revision",
