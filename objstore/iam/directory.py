@@ -110,6 +110,7 @@ class Directory(RecordStore):
         fixed_account: Callable[[str], Caller | None],
         fixed_secret: Callable[[str], str | None],
         settings: Settings,
+        on_rate_limit: Callable[[Subject, RateLimit | None], None],
     ) -> None:
         self.sealer = sealer
         super().__init__(control, ControlView(control, IAM, jitter=jitter, on_change=self._apply))
@@ -136,7 +137,7 @@ class Directory(RecordStore):
         """Returns the secret of an access key from the settings."""
         self.now = now
         """The clock by which service accounts expire."""
-        self.on_rate_limit: Callable[[Subject, RateLimit | None], None] = lambda *_: None
+        self._on_rate_limit = on_rate_limit
         """Called for each limit that is loaded, changed or removed."""
 
     # --- lookups in memory
@@ -427,7 +428,7 @@ class Directory(RecordStore):
 
     def _publish_limits(self, old: dict[Subject, RateLimit], new: dict[Subject, RateLimit]) -> None:
         for subject in old | new:
-            self.on_rate_limit(subject, new.get(subject))
+            self._on_rate_limit(subject, new.get(subject))
 
     def _index_key(self, holder: _Holder) -> None:
         """Index a key. If concurrent requests chose the same ID for different owners, the earlier key wins."""

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 
 from objstore.model.errors import ObjstoreError, SlowDown
 from objstore.model.limits import MIB
+from objstore.model.objects import BucketRecord
 from objstore.model.rate_limits import RateLimit, Subject
 from objstore.policy.tenants import subjects_of
 from objstore.scheduling.limits import WAIT_S_MAX, Demand, TokenBucket
@@ -132,6 +133,9 @@ class Accounts:
         else:
             self.limits[key] = limit
 
+    def set_bucket_limit(self, name: str, record: BucketRecord | None) -> None:
+        self.set_limit(Subject("", "bucket", name), record.rate_limit if record else None)
+
     def token_bucket(self, key: str, unit: str) -> TokenBucket | None:
         """Return the token bucket of a limit, or None if the limit is not set."""
         limit: int | None = getattr(self.limits.get(key), unit, None)
@@ -166,7 +170,7 @@ class Accounts:
                         self._token_buckets[key].share(own[key], total)
             await asyncio.sleep(_EXCHANGE_S_MIN)
 
-    async def follow_buckets(self, reload_limit: Callable[[str], Awaitable[object]]) -> None:
+    async def follow_buckets(self, find: Callable[[str], Awaitable[BucketRecord | None]]) -> None:
         """Reload the limits of the buckets in use once a second, so that changes reach running transfers."""
         while await self._is_active.wait():
             await asyncio.sleep(until_tick(1))
@@ -174,7 +178,7 @@ class Accounts:
             names, self._active_buckets = self._active_buckets, set()
             with suppress(ObjstoreError):
                 for name in names:
-                    await reload_limit(name)
+                    self.set_bucket_limit(name, await find(name))
 
     # --- usage
 

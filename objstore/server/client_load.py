@@ -12,15 +12,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 import msgspec
 
-from objstore.iam.directory import Directory
 from objstore.model.errors import ObjstoreError
-from objstore.model.objects import BucketRecord
-from objstore.model.rate_limits import Subject
 from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -28,10 +24,9 @@ from objstore.scheduling.accounts import Accounts, Demands
 from objstore.scheduling.concurrency import ConcurrencyLimit, Limits, Samples
 from objstore.scheduling.limits import Demand
 from objstore.scheduling.usage import UsageReport
-from objstore.service.registry import BucketRegistry
-from objstore.tasks import Loop, gather
+from objstore.tasks import gather
 
-__all__ = ["NodeLoad", "follow_limits", "report_lanes_to_main", "report_to_main"]
+__all__ = ["NodeLoad", "report_lanes_to_main", "report_to_main"]
 
 _EXPIRY_S: Final = 3.0
 _COLLECT_S: Final = 0.03
@@ -58,19 +53,6 @@ WORKER_DEMAND: Final = Method[DemandReport, Demands]("worker.demand", 2.0)
 NODE_DEMAND: Final = Method[DemandReport, None]("load.demand", 2.0)
 WORKER_USAGE: Final = Method[None, UsageReport]("owner.usage", 2.0)
 NODE_USAGE: Final = Method[None, UsageReport]("load.usage", 3.0)
-
-
-def follow_limits(accounts: Accounts, directory: Directory, registry: BucketRegistry) -> list[Loop]:
-    """Pass the stored limits to a process's accounts, and return the loops that it must run."""
-
-    def on_bucket(name: str, record: BucketRecord | None) -> None:
-        accounts.set_limit(Subject("", "bucket", name), record.rate_limit if record else None)
-
-    async def reload_limit(name: str) -> None:
-        on_bucket(name, await registry.find(name))
-
-    directory.on_rate_limit, registry.on_load = accounts.set_limit, on_bucket
-    return [accounts.share_limits, partial(accounts.follow_buckets, reload_limit)]
 
 
 def report_to_main(router: Router, accounts: Accounts, main: Client, name: str) -> None:

@@ -32,7 +32,6 @@ from objstore.replication.block_writer import WriteTimes
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
-from objstore.server.client_load import follow_limits
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
 from objstore.server.recorded_settings import missing_key_protection
 from objstore.service.lost_data import LostData
@@ -173,8 +172,9 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
+    accounts = gateway.scheduler.accounts
     await process.start(
-        *follow_limits(gateway.scheduler.accounts, gateway.directory, gateway.registry)
+        accounts.share_limits, partial(accounts.follow_buckets, gateway.registry.find)
     )
     await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()

@@ -83,7 +83,14 @@ def configuration_prefix(bucket: BucketRecord) -> str:
 class BucketRegistry:
     """Finds, publishes, changes and removes buckets."""
 
-    def __init__(self, control: ControlStore, catalog: Catalog, ids: Ids) -> None:
+    def __init__(
+        self,
+        control: ControlStore,
+        catalog: Catalog,
+        ids: Ids,
+        on_load: Callable[[str, BucketRecord], None] = lambda *_: None,
+    ) -> None:
+        """`on_load` gets each record that `find` reads from the control store."""
         self._control = control
         self._catalog = catalog
         self._ids = ids
@@ -94,8 +101,7 @@ class BucketRegistry:
         self._owned = ControlCache[Sequence[BucketRecord]](control)
         self._names: dict[BucketId, str] = {}
         """Never stale: a bucket keeps its name, and no ID is reused."""
-        self.on_load: Callable[[str, BucketRecord], None] = lambda *_: None
-        """Called with each record that `find` reads from the control store."""
+        self._on_load = on_load
 
     async def find(self, name: str) -> BucketRecord | None:
         """Return the record of a bucket, or None. A cache hit does not suspend."""
@@ -103,7 +109,7 @@ class BucketRegistry:
         record = records.get(name)
         if record is None and (item := await self._control.get(BUCKETS + name)) is not None:
             record = records[name] = _CODEC.decode(item.value)
-            self.on_load(name, record)
+            self._on_load(name, record)
         return record
 
     async def find_by_id(self, bucket_id: BucketId) -> BucketRecord | None:

@@ -257,6 +257,12 @@ class MachineOutput(Protocol):
         """Send a consensus message to its target replica."""
         ...
 
+    def first_followers(
+        self, partition: PartitionId, voters: Sequence[ReplicaId]
+    ) -> Sequence[ReplicaId]:
+        """Return the voters that get each entry first, or none if all get it at once."""
+        ...
+
     def answer(self, ticket: object, answer: Answer) -> None:
         """Deliver the result or error of a command to the caller that `ticket` identifies."""
         ...

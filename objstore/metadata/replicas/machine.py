@@ -119,7 +119,6 @@ class ReplicaMachine:
         self._unannounced: dict[PartitionId, PartitionReplica] = {}
         """The leader replicas whose commit index has advanced. They send it to their followers when the writer is next idle."""
         self.read_at = Instant(0)
-        self.first_followers: Callable[..., Sequence[ReplicaId]] = lambda _partition, _voters: ()
         self.clock: Clock | None = None
         """The clock with which a leader timestamps log entries. Only a cluster sets it, because its nodes' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
@@ -262,7 +261,9 @@ class ReplicaMachine:
                 continue
             if replica.ranked_for is not (membership := replica.log.membership):
                 replica.ranked_for = membership
-                replica.log.first_followers = self.first_followers(partition, membership.voters)
+                replica.log.first_followers = self._outlet.first_followers(
+                    partition, membership.voters
+                )
             commands: Any = tuple(item.command for item in batch)
             index = replica.log.propose([encode_commands(commands, stamp)], now)
             if isinstance(index, int):

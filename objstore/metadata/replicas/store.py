@@ -18,7 +18,6 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from math import inf
 from pathlib import Path
 from queue import Empty
@@ -209,7 +208,6 @@ class ReplicaStore:
     def start(self) -> None:
         """Start the writer thread. It delivers command results to the event loop that calls this method."""
         self._loop = asyncio.get_running_loop()
-        self._machine.first_followers = partial(self._transport.first_followers, self.replica)
         self._transport.join(self.replica, self)
         self._thread.start()
 
@@ -348,6 +346,11 @@ class ReplicaStore:
     def send(self, partition: PartitionId, message: Message) -> None:
         """Buffer a consensus message. The messages of one transaction are sent to each target replica as one batch."""
         self._outgoing.setdefault(message.target, []).append((partition, message))
+
+    def first_followers(
+        self, partition: PartitionId, voters: Sequence[ReplicaId]
+    ) -> Sequence[ReplicaId]:
+        return self._transport.first_followers(self.replica, partition, voters)
 
     def answer(self, ticket: object, answer: Answer) -> None:
         self._results.append((ticket, answer))

@@ -202,8 +202,9 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     settings = parts.settings
     hash_pool = ThreadPool(_HASH_THREADS, "hash", lower_thread_priority)
     gate = FeatureGate(parts.control)
-    registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
-    directory, identities = _identities(parts)
+    scheduler = Scheduler(BUDGET.get(plan_memory(settings)))
+    registry = _registry(parts, gate, scheduler)
+    directory, identities = _identities(parts, scheduler)
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.writes)
     catalog = CommandPipeline(parts.catalog, gate, parts.ids, parts.writes)
     keys = _keys(parts)
@@ -229,7 +230,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
     recorder = None if parts.is_offline else _recorder(parts, registry, catalog, services)
-    pipeline = _pipeline(parts, edge, services, fetches, recorder)
+    pipeline = _pipeline(parts, edge, services, fetches, recorder, scheduler=scheduler)
     with ExitStack() as stack:
         stack.callback(hash_pool.shutdown, wait=False)
         stack.callback(keys.close)
@@ -265,8 +266,13 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             parts,
             instruments,
             ldap,
-            pipeline.scheduler,
+            scheduler,
         )
+
+
+def _registry(parts: GatewayParts, gate: FeatureGate, scheduler: Scheduler) -> BucketRegistry:
+    catalog = GatedCatalog(parts.catalog, gate)
+    return BucketRegistry(parts.control, catalog, parts.ids, scheduler.accounts.set_bucket_limit)
 
 
 def _keys(parts: GatewayParts) -> KeyService:
@@ -328,6 +334,8 @@ def _pipeline(
     services: Services,
     fetches: ShareCounters,
     recorder: AccessRecorder | None,
+    *,
+    scheduler: Scheduler,
 ) -> Pipeline:
     """Return the S3 application, with the checks that precede some handlers."""
     handlers = services.handlers()
@@ -342,7 +350,7 @@ def _pipeline(
         hash_pool=services.hash_pool,
         recorder=recorder,
         host_id=parts.host_id,
-        scheduler=Scheduler(BUDGET.get(plan_memory(parts.settings))),
+        scheduler=scheduler,
         public_url=parts.settings.listen.public_url,
     )
 
@@ -367,7 +375,7 @@ def _console_url(listen: ListenSettings) -> str:
     return f"{scheme}://{'{host}' if host in ANY_HOST else host}:{port}/"
 
 
-def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
+def _identities(parts: GatewayParts, scheduler: Scheduler) -> tuple[Directory, Identities]:
     settings, root = parts.settings, parts.root_keys
     entries = [UserEntry(ROOT, root.access_key, root.secret_key.reveal(), is_root=True)]
     entries += [
@@ -383,5 +391,6 @@ def _identities(parts: GatewayParts) -> tuple[Directory, Identities]:
         fixed_account=fixed.account_named,
         fixed_secret=fixed.fixed_secret,
         settings=settings,
+        on_rate_limit=scheduler.accounts.set_limit,
     )
     return directory, Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)

@@ -67,6 +67,7 @@ class Place:
             fixed_account={}.get,
             fixed_secret={}.get,
             settings=Settings(),
+            on_rate_limit={}.__setitem__,
         )
         sessions = Sessions(sealer, self.directory, lambda _: ACCOUNT)
         simulation = SimulationActions(self.directory, None, lambda _: None, None)
