@@ -12,6 +12,7 @@ ALLOWED = {
     "one call or request, whose caller receives the error": [
         "admin/api",
         "membership/recovery/command",
+        "membership/control/durable_writes",
         "membership/control/serving_leases",
         "metadata/nodes/catalog",
         "outbound/credentials",

@@ -248,7 +248,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             ldap=ldap,
             find_version=services.lists.find_version,
         )
-        queries = QueryApi(edge, pipeline, actions, directory)
         yield Gateway(
             edge,
             pipeline,
@@ -260,7 +259,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             fetches,
             quotas,
             actions,
-            queries,
+            QueryApi(edge, pipeline, actions, directory),
             catalog,
             keys,
             parts,
