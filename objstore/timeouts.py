@@ -35,7 +35,7 @@ class Timeouts(NamedTuple):
     fallback_s: float = 15.0
     """How long uploads avoid a scheme after it failed. Drives may be full, or unresponsive but not yet marked offline."""
     full_grace_s: float = 0.2
-    """Delays the failover from a full drive. If most drives fill meanwhile, it cannot finish, and the partition is unreadable."""
+    """Delays the failover from a full drive. If most drives fill meanwhile, it could not finish, and so is not begun."""
     takeover_s: float = 1.5
     """How long an assigned leader of a standalone store may take to start serving before it is replaced."""
     election_s: float = 2.5

@@ -4,7 +4,8 @@ One process holds all stores and is the only one that assigns leaders. Everythin
 
 Unlike in a cluster, a leader need not confirm its leadership with a quorum before a read, for these reasons:
 
-* A partition stops serving, in the `ReplicaHost` routing table, before another leader is assigned.
+* The `ReplicaHost` routing table has at most one leader for a partition. The old one leaves it before another is assigned, or
+  on a full drive when the new one serves.
 * The new leader serves only after it has applied the first log entry of its own epoch, and therefore everything that any earlier
   leader can have acknowledged.
 * Every read and acknowledgement of this process goes through that table. A lookup, which runs on the read thread, finds the
@@ -116,8 +117,7 @@ class LocalCoordinator(ReplicaHost):
         if any(now - since < timeouts.current.full_grace_s for since in full.values()):
             return {}
         leading = {store.replica for store in self._serving.values()}
-        is_settled = len(self._serving) == len(self._voters) and leading <= usable
-        if is_settled and not self._trust.has_unreadable:
+        if self._is_stable() and leading <= usable:
             return {}
         return missing_leaders(
             self._view(lambda p, voters: self._trust.eligible(p, voters, usable, responding)),
@@ -128,9 +128,15 @@ class LocalCoordinator(ReplicaHost):
             full=full,
         )
 
+    def _is_stable(self) -> bool:
+        """Return whether the assigned leader of every partition serves, and no replica is unreadable."""
+        are_served = len(self._serving) == len(self._voters) and not self._takeover_s
+        return are_served and not self._trust.has_unreadable
+
     def _on_serving(self, store: ReplicaStore, report: Serving) -> None:
         super()._on_serving(store, report)
-        if self.is_serving(report.partition):
+        leader = self._assignments[report.partition].leader
+        if self._serving.get(report.partition) is store and store.replica == leader:
             self._takeover_s.pop(report.partition, None)
 
     def _view(
@@ -141,7 +147,7 @@ class LocalCoordinator(ReplicaHost):
             leader_of=lambda partition: self._assignments[partition].leader,
             members=self._voters,
             wanted=self._members.wanted,
-            serving=self._serving,
+            serving=self._serving.keys() - self._takeover_s.keys(),
             eligible=eligible,
         )
 
@@ -157,11 +163,12 @@ class LocalCoordinator(ReplicaHost):
     async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
         """Change the leaders of partitions: stop serving them, store the new leaders and epochs, then notify the replicas.
 
-        This order keeps reads linearizable.
+        A leader on a full drive serves reads until its successor does, because that never happens if the other drives are full.
         """
         async with self._assigning:
             served = {p: self._serving[p] for p in leaders if p in self._serving}
-            self._stop_serving(leaders)
+            kept = {p for p, old in served.items() if old.is_full and old.replica != leaders[p]}
+            self._stop_serving(leaders.keys() - kept)
             try:
                 fresh = await self._table.assign(leaders, above=self._used_epochs)
             except StorageFull:
@@ -220,8 +227,7 @@ class LocalCoordinator(ReplicaHost):
         ready = {p: to for p, to in handed_over.items() if p in self._serving and to in healthy}
         if ready:
             await self._assign(ready)
-        is_stable = len(self._serving) == len(self._voters) and not self._trust.has_unreadable
-        if not is_stable or not self.balance.is_due(now) or self.unaligned():
+        if not self._is_stable() or not self.balance.is_due(now) or self.unaligned():
             return
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         voters = {partition: members.voters for partition, members in self._voters.items()}

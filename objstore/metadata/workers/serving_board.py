@@ -5,8 +5,8 @@ reopened file gets a new one. Further words mark the partitions whose drives are
 instead of waiting for a leader.
 
 A worker checks the word and then reads that file. This is linearizable for three reasons:
-    * The coordinator clears the word before it assigns another leader, and sets it again when the new leader has applied all
-      acknowledged writes. So the file contains every write that was acknowledged before the check.
+    * The coordinator sets the word after a new leader has applied all acknowledged writes, and before that leader gets a new
+      one. So the file contains every write that was acknowledged before the check.
     * A file's state only advances. After a leader change between the check and the read, the result can miss concurrent writes,
       but none that were acknowledged before the request.
     * The worker has the same files open as the main process: see `objstore.metadata.sqlite.file.identity_of`.

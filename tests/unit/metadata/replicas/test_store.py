@@ -18,6 +18,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
+from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.machine import ReplicaMachine
@@ -396,6 +397,34 @@ def test_majority_of_full_drives_fails_writes_quickly_and_recovers(
         drive.full.clear()
         await until(lambda: not any(store.is_full or store.stuck for store in group.keeper.stores))
         await client.put(b"k", b"z")
+        await client.check()
+
+    run(tmp_path, scenario, vfs="faulty")
+
+
+def test_reads_continue_if_the_other_drives_fill_up_during_a_failover(tmp_path, drive, monkeypatch):
+    """With one quota for all drives, a follower finds out only at its next write."""
+
+    async def scenario(group, client):
+        await client.put(b"before", b"x")
+        leader, assign = group.keeper.at(PARTITION), LeaderAssignments.assign
+
+        async def fill_and_assign(*arguments, **options):
+            drive.full.update(group.names)
+            return await assign(*arguments, **options)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(LeaderAssignments, "assign", fill_and_assign)
+            drive.full.add(leader.replica)
+            with pytest.raises(DriveUnavailable, match="unknown"):
+                await client.put(b"k", b"y")
+            with pytest.raises(StorageFull):
+                await client.put(b"k", b"y")
+            await client.check()
+        drive.full.intersection_update([leader.replica])
+        await until(lambda: group.keeper.refusal(PARTITION) is None)
+        await client.put(b"k", b"z")
+        assert group.keeper.at(PARTITION) is not leader
         await client.check()
 
     run(tmp_path, scenario, vfs="faulty")
