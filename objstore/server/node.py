@@ -453,7 +453,7 @@ def _notices(
         yield f"Lost drives   {protection}, at full redundancy"
     yield from backend.notices
     if notice := pauses.notice():
-        yield f"PAUSED        {notice}"
+        yield f"PAUSED        {notice} with this store's --data and --url"
     if not settings.dev:
         for directory, cause in ephemeral_directories(responding(settings.storage.dirs)).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)

@@ -28,7 +28,7 @@ from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.cli.output import suggest
 from objstore.clock import SystemClock
 from objstore.config.minio.variables import MinioVariables
-from objstore.config.root_keys import RootKeys, stored_root_keys
+from objstore.config.root_keys import ROOT_KEYS_FILE, RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
@@ -110,7 +110,9 @@ async def administration(
         await client("sts", "GetCallerIdentity")
     except (OSError, http.client.HTTPException, RequestError) as error:
         # A server that hangs during its start may not have locked the directories yet.
-        is_there = isinstance(error, RequestError) and error.code != _UNKNOWN_KEY
+        is_there = isinstance(error, RequestError) and (
+            error.code != _UNKNOWN_KEY or any(map(is_in_use, settings.storage.dirs))
+        )
         if url is not None or is_there or isinstance(error, TimeoutError):
             raise _connection_error(served_at, error) from error
     else:
@@ -207,8 +209,8 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
     if isinstance(error, RequestError):
         return StartupError(
             f"{url} did not accept the root credentials: {error}",
-            next_step=f"check that this is the server's S3 endpoint, and that --data, --config or {_KEYS_IN_ENVIRONMENT} "
-            "belong to that server",
+            next_step="pass the server's S3 endpoint with --url, and check that --data or --config belong to that server. "
+            f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}",
         )
     step = "start the server, or correct --url" + (f"; {_STOPPED}" if source else "")
     return StartupError(f"cannot connect to {url}: {error}", next_step=step)

@@ -482,10 +482,7 @@ def finalize(target: _Node, *, is_json: bool) -> int:
     result = call_node(*target, FINALIZE, None)
     line = f"Feature level is already {result.level}."
     if result.level != result.previous:
-        line = (
-            f"Feature level raised from {result.previous} to {result.level}. "
-            "New buckets are spread over all nodes; older versions can no longer start."
-        )
+        line = f"Feature level raised from {result.previous} to {result.level}; older versions can no longer start."
     _print_result(result, [line], is_json=is_json)
     return 0
 

@@ -127,7 +127,7 @@ def read_manifest(folder: Path, name: str = MANIFEST_NAME) -> BackupManifest:
         raise StartupError(
             f"{folder} is an unfinished backup"
             if is_unfinished
-            else f"{folder} is not a backup: {error.strerror}",
+            else f"{folder} is not a backup: {name}: {error.strerror}",
             next_step=f"choose a finished backup; the newest is {found[-1][0]}"
             if found
             else "choose a folder created by `objstore-node backup`",

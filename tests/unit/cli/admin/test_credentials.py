@@ -94,6 +94,21 @@ def test_root_keys_precede_the_aws_variables_but_not_a_profile(
     assert (damaged.return_value, "hidden" in damaged.stderr) == (2, False)
 
 
+def test_stored_root_keys_that_the_running_server_rejects_are_named(run, http_server, tmp_path):
+    address = http_server.endpoint_url.removeprefix("http://")
+
+    async def ask():
+        async with open_node(build_settings({"dirs": (tmp_path / "store",)}), clock=SystemClock()):
+            return await anyio.to_thread.run_sync(
+                lambda: run("bucket list --data store", OBJSTORE_ADDRESS=address)
+            )
+
+    refused = anyio.run(ask)
+    assert refused.return_value == 2
+    for text in ("did not accept the root credentials", "--url", "root-keys.toml"):
+        assert text in refused.stderr
+
+
 def test_only_root_keys_open_a_stopped_store(reader, run, tmp_path):
     root = {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "a-long-password"}
 
