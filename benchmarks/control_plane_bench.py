@@ -173,7 +173,7 @@ def clients(cluster, title, nodes):
                     with suppress(OSError):
                         status = client.send(client.signed(call)).status
                     longest_s = max(longest_s, time.monotonic() - started)
-                    statuses.append(status)
+                    statuses.append((status, calls.__name__))
         return longest_s
 
     with ThreadPoolExecutor(2 * len(nodes) + 1) as pool:
@@ -184,10 +184,11 @@ def clients(cluster, title, nodes):
             yield
         finally:
             done.set()
-    failed = sum(status not in {200, 204} for status in statuses)
+    failed = [f"{status} in {kind}" for status, kind in statuses if status not in {200, 204}]
     print(
         f"{title:48} longest wait: objects {max(each.result() for each in objects):.2f} s, "
-        f"bucket changes {buckets.result():.2f} s; {failed} of {len(statuses)} requests failed",
+        f"bucket changes {buckets.result():.2f} s; {len(failed)} of {len(statuses)} requests failed",
+        *sorted(set(failed)),
         flush=True,
     )
 

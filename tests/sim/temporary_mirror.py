@@ -8,9 +8,11 @@ from __future__ import annotations
 import asyncio
 import shutil
 import sys
+from itertools import permutations
 
 from objstore.membership.control.location import ETCD_FOLDER
 from tests.kit.control_simulation import __main__ as simulation
+from tests.kit.control_simulation.network import ETCD, Route
 from tests.kit.control_simulation.scenario import Scenario
 
 
@@ -37,6 +39,21 @@ class TemporaryMirror(Scenario):
             shutil.rmtree(drive / ETCD_FOLDER, ignore_errors=True)
         self._restore()
         await self._expect_service("all disks and links are back")
+        await self._start_with_temporary_mirrors()
+
+    async def _start_with_temporary_mirrors(self) -> None:
+        """No mirror can return to a drive before its node has registered, so that write must not wait for one."""
+        for host in self._hosts:
+            self._crash(host)
+        self._cut(*(Route(a.name, b.name, ETCD) for a, b in permutations(self._hosts, 2)))
+        for host in self._hosts:
+            self._start(host)
+        await self._wait(3)
+        for host in self._hosts:
+            for drive in host.drives:
+                self._fail(host, drive)
+        self._restore()
+        await self._expect_service("the drives have failed for a moment during the start")
 
 
 if __name__ == "__main__":

@@ -151,6 +151,10 @@ class ControlDirectory:
         return is_own and self._member_at is not None
 
     @property
+    def is_starting(self) -> bool:
+        return self._drives is None
+
+    @property
     def is_mirror_on_drive(self) -> bool:
         return self._mirror_at is not None
 

@@ -1,4 +1,4 @@
-"""Every successful write to etcd is in a mirror on some drive, because an automatic rebuild of etcd reads only mirrors.
+"""A running node's write to etcd succeeds only when a mirror on a drive has it, because a rebuild reads only mirrors.
 
 That is normally the writer's own mirror. But that of a gateway or of a node without a working drive is lost in a crash.
 """
@@ -40,6 +40,8 @@ class DurableWrites:
         """Return when a drive has all changes of the local mirror. Raises `Unavailable`."""
         if self._home.is_mirror_on_drive or not self._control.is_rebuilt_if_lost():
             return
+        if self._home.is_starting:
+            return  # Every start repeats the registration, and a mirror can move to a drive only after it.
         position, loop = tuple(self._control.newest), asyncio.get_running_loop()
         calls = [loop.create_task(_ask(p, position)) for p in self._peers if p.is_connected]
         try:
