@@ -92,6 +92,9 @@ async def open_cluster_control(
             _log.error("cluster_control_ended", cause=str(error))
             home.wake()  # The mirror continues on another drive.
 
+    async def confirm_write() -> None:
+        await durable.confirm()
+
     def place(member: Member | None) -> ControlDirectory:
         return ControlDirectory(control, location, following, member, temporary)
 
@@ -106,7 +109,7 @@ async def open_cluster_control(
             jitter=jitter,
             on_fatal=on_fatal,
             is_rebuilt_if_lost=setting.is_on,
-            confirm_write=lambda: durable.confirm(),  # noqa: PLW0108 - it needs the mirror first
+            confirm_write=confirm_write,
             changes=peers.changes,
         )
         control, location, temporary = await asyncio.to_thread(open_mirror, setup.location, create)
