@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,7 +12,8 @@ __all__ = ["files_with"]
 def files_with(directory: Path, *secrets: bytes) -> list[Path]:
     """Return the files below a directory that contain one of the secrets. The store may be running in another process."""
     found = []
-    for path in directory.rglob("*"):
+    # Unlike rglob, this skips a folder that the running server has just deleted.
+    for path in (Path(folder, name) for folder, _, names in os.walk(directory) for name in names):
         with suppress(FileNotFoundError):
             if path.is_file():
                 content = path.read_bytes()
