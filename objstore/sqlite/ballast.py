@@ -133,6 +133,9 @@ class BallastFile:
             if space_of(self._file).free_bytes >= 2 * size_bytes:
                 if not machine.reserve(self._file, size_bytes):
                     os.pwrite(self._file, bytes(size_bytes), 0)
+                # Unsynced bytes could exceed a hidden quota. Releasing them would then free no space.
+                if machine.reports_errors_at_sync(self._path.parent):
+                    machine.sync_content(self._file)
                 self._held_bytes = max(self._held_bytes, size_bytes)
         except OSError:
             self._truncate(self._held_bytes)

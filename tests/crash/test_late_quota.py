@@ -31,22 +31,33 @@ def library(tmp_path_factory):
     return path
 
 
-def try_put(client, stored, size):
-    key = f"{len(stored):05}"
-    body = random.Random(key).randbytes(size)
-    try:
-        client.put_object(Bucket=BUCKET, Key=key, Body=body)
-    except ClientError as error:
-        if error.response["ResponseMetadata"]["HTTPStatusCode"] != 507:
-            raise
-        return False
-    stored[key] = body
-    return True
+class Uploads:
+    """The objects that the server has acknowledged, and those that it may have stored."""
 
+    def __init__(self, size):
+        self._size, self._stored, self._uncertain = size, {}, {}
 
-def contents(client):
-    keys = [item["Key"] for item in client.list_objects_v2(Bucket=BUCKET)["Contents"]]
-    return {key: client.get_object(Bucket=BUCKET, Key=key)["Body"].read() for key in keys}
+    def try_put(self, client):
+        key = f"{len(self._stored):05}"
+        body = random.Random(key).randbytes(self._size)
+        try:
+            client.put_object(Bucket=BUCKET, Key=key, Body=body)
+        except ClientError as error:
+            status = error.response["ResponseMetadata"]["HTTPStatusCode"]
+            if status == 507:
+                return False
+            # A write that some replicas had when their drives filled has an unknown outcome. Its repetition gets a clear one.
+            if status != 503 or key in self._uncertain:
+                raise
+            self._uncertain[key] = body
+            return self.try_put(client)
+        self._stored[key] = body
+        return True
+
+    def verify(self, client):
+        keys = [item["Key"] for item in client.list_objects_v2(Bucket=BUCKET)["Contents"]]
+        found = {key: client.get_object(Bucket=BUCKET, Key=key)["Body"].read() for key in keys}
+        assert found in (self._stored, self._stored | self._uncertain)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +66,7 @@ def contents(client):
     ids=["commit", "checkpoint", "shard", "replicas"],
 )
 def test_the_server_keeps_serving_at_its_quota(tmp_path, library, count, size, room_mib):
-    share, quota, stored = tmp_path / "share", tmp_path / "share.quota", {}
+    share, quota, uploads = tmp_path / "share", tmp_path / "share.quota", Uploads(size)
     (tmp_path / "share.synced").mkdir()
     quota.touch()
     directories = [share / name for name in "abc"[:count]]
@@ -65,14 +76,14 @@ def test_the_server_keeps_serving_at_its_quota(tmp_path, library, count, size, r
         used = sum(file.stat().st_size for file in share.glob("*/*.sqlite*"))
         os.truncate(quota, used + room_mib * MIB)
 
-        assert not all(try_put(client, stored, size) for _ in range(900))
+        assert not all(uploads.try_put(client) for _ in range(900))
         client.delete_object(Bucket=BUCKET, Key="unwanted")
-        assert contents(client) == stored
+        uploads.verify(client)
 
         server.kill()
         server.start()
         client = server.client(config=NO_RETRIES)
-        assert contents(client) == stored
+        uploads.verify(client)
 
         quota.unlink()
-        wait_until(lambda: try_put(client, stored, size), server.log_tail)
+        wait_until(lambda: uploads.try_put(client), server.log_tail)

@@ -46,6 +46,7 @@ def _has_room(directory: Path) -> bool:
     try:
         with TemporaryFile(dir=directory) as file:  # The figures can omit a quota.
             machine.reserve(file.fileno(), FREE_BYTES_MIN)
+            machine.sync_content(file.fileno())  # NFS may report it only here.
     except OSError as error:
         return error.errno not in NO_ROOM
     return True

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import apsw
 import pytest
 
@@ -46,6 +48,24 @@ def test_ballast_without_fallocate_is_written_as_zeros(database, monkeypatch):
     monkeypatch.setattr(machine, "reserve", lambda *_: False)
     ballast = BallastFile(database, SIZE_BYTES)
     assert taken_bytes(database) >= SIZE_BYTES
+    ballast.close()
+
+
+def test_ballast_does_not_grow_past_a_quota_that_only_the_sync_reports(database, monkeypatch):
+    """Otherwise the other databases on the share would gain no space from their own ballast files."""
+
+    def over_quota(_descriptor):
+        raise OSError(errno.EDQUOT, "Disk quota exceeded")
+
+    monkeypatch.setattr(machine, "reports_errors_at_sync", lambda _directory: True)
+    monkeypatch.setattr(ballast_module, "RETRY_INTERVAL_S", 0.0)
+    ballast = BallastFile(database, SIZE_BYTES)
+    assert ballast.release()
+    held_bytes = taken_bytes(database)
+    monkeypatch.setattr(machine, "sync_content", over_quota)
+    ballast.allocate_if_due()
+    assert ballast.is_short
+    assert taken_bytes(database) == held_bytes
     ballast.close()
 
 
