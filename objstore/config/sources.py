@@ -320,6 +320,8 @@ def _known_names(rows: Mapping[str, SettingRow]) -> list[str]:
     return [*rows, *files]
 
 
-def _suggestion(name: str, known: object) -> str:
-    near = difflib.get_close_matches(name, list(known), n=1)  # type: ignore[call-overload]
-    return f" (did you mean {near[0]}?)" if near else ""
+def _suggestion(name: str, known: Collection[str]) -> str:
+    """Name every setting that only adds a prefix, because spelling cannot tell which is meant. Otherwise name the closest."""
+    near = [one for one in known if one.endswith(f"_{name.removeprefix('OBJSTORE_')}")]
+    near = near or difflib.get_close_matches(name, known, n=1)
+    return f" (did you mean {' or '.join(near)}?)" if near else ""

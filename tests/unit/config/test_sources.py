@@ -80,6 +80,16 @@ def test_unknown_names_are_refused_with_the_nearest_known_one(tmp_path) -> None:
     assert "PATH" not in text
 
 
+def test_a_name_without_its_prefix_gets_every_setting_that_it_could_mean(tmp_path) -> None:
+    """The closest spelling alone would turn the root secret key into the master key."""
+    in_file, in_environment = (
+        causes(tmp_path, "secret_key = 'x'"),
+        causes(tmp_path, "", OBJSTORE_SECRET_KEY="x"),
+    )
+    assert "(did you mean root_secret_key or kms_secret_key?)" in in_file
+    assert "(did you mean OBJSTORE_ROOT_SECRET_KEY or OBJSTORE_KMS_SECRET_KEY?)" in in_environment
+
+
 def test_all_faults_of_all_sources_are_told_at_once(tmp_path) -> None:
     """Fixing one fault a restart is a poor way to spend a night."""
     text = causes(
