@@ -466,9 +466,9 @@ class Scenario:
         if set(self._exchanged.values()) == {"empty"}:
             self._note(f"the original volumes of {[*self._exchanged]} are destroyed")
             self._restore()
-            self.cluster.forgive(
-                [d for host in self._hosts if host not in self._exchanged for d in host.drives]
-            )
+            left = [d for host in self._hosts if host not in self._exchanged for d in host.drives]
+            self.cluster.forgive(left)
+            self.cluster.forget_etcds(above=max(_age(drive)[0] for drive in left))
             self._exchanged.clear()
             self._has_operator = self._needs_operator = True
             await self._expect_service("the operator has given up the lost volumes")
@@ -499,6 +499,6 @@ class Scenario:
         await asyncio.wait([cluster.spawn(host, command())], timeout=20)
 
 
-def _age(drive: Path) -> tuple[object, ...]:
+def _age(drive: Path) -> tuple[int, object]:
     mirror = mirror_in(drive)
     return max(mirror.recoveries, read_fence(drive / ETCD_FOLDER)), mirror
