@@ -65,6 +65,13 @@ def test_a_rebuild_keeps_the_writes_of_a_node_without_drives():
         assert reached in run.stdout
 
 
+def test_volumes_that_an_operator_has_given_up_undo_nothing():
+    run = simulate("--seed", 8, "--count", 3, "--trace", module="tests.sim.given_up_volumes")
+    assert run.stdout.count(": passed") == 3, run.stdout + run.stderr
+    for reached in ("etcd number 2 is in use", "gets its given-up volumes"):
+        assert reached in run.stdout
+
+
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_removed_rule_is_found(name):

@@ -38,9 +38,9 @@ class Position(NamedTuple):
 
     @property
     def generation(self) -> tuple[int, int]:
-        """This mirror's two counts: how often `cluster recover` replaced etcd, and how often an etcd rollback was repaired.
+        """The number of the last rebuild of etcd, and how often an etcd rollback was repaired.
 
-        Both events renumber revisions, so the revisions of two mirrors are comparable only if these counts are equal.
+        Both events renumber revisions, so the revisions of two mirrors are comparable only if both numbers are equal.
         """
         return self.recoveries, self.repairs
 

@@ -156,7 +156,7 @@ class MemberFiles:
     def bootstrap_alone(self, recoveries: int) -> None:
         """Prepare the member to bootstrap a new single-member etcd, for `cluster recover`.
 
-        `recoveries` is how many times that command has replaced etcd, including this time. The count becomes part of
+        `recoveries` is the number of this rebuild, which is higher than that of any earlier one. It becomes part of
         `--initial-cluster-token`, so that the new etcd cluster's token differs from all earlier ones.
         """
         self._create()

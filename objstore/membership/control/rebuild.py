@@ -421,7 +421,12 @@ class Recovery:
         # Members that cannot serve let this request time out, and their number does not matter then.
         count = await self._members_count() if any(each.has_etcd for each in states) else 0
         judge(states, silent, lost, members_count=count)
-        return await self._choose(states, silent)
+        plan = await self._choose(states, silent)
+        if plan.result.not_heard or plan.result.backup_at:
+            # The drives that are given up may know of later rebuilds, and may return. The time in ms exceeds their numbers.
+            number = max(fence + 1, self._clock.now())
+            return plan._replace(content=recovered_content(plan.content, number))
+        return plan
 
     async def _choose(
         self, states: Sequence[RecoveryState], silent: Collection[str], recoveries: int = 0

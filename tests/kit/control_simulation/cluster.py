@@ -68,9 +68,7 @@ class Cluster:
         self.on_event: dict[str, Callable[[Host], object]] = {}
         self.acknowledged: dict[str, _Change] = {}
         self._chance, self._numbers, self._started_s = chance, count(), self.loop.now_s
-        self._etcd_clusters: list[int | None] = []
-        """The ID of each etcd that has been in use, or None if it was destroyed."""
-        self._etcd_numbers: dict[int | None, int] = {}
+        self._etcd_clusters: list[int] = []
         secret = folder / "secret"
         secret.touch(0o600)
         secret.write_text(new_secret(bytes(32)).text)
@@ -205,13 +203,6 @@ class Cluster:
             ):
                 del self.acknowledged[key]
 
-    def forget_etcds(self, *, above: int) -> None:
-        """Let a later rebuild reuse the IDs of destroyed etcds. An ID follows from the founder and the number of the rebuild."""
-        self._etcd_clusters = [
-            None if self._etcd_numbers.get(each, 0) > above else each
-            for each in self._etcd_clusters
-        ]
-
     def check_serving_nodes(self) -> None:
         for host, node in self.running().items():
             with suppress(apsw.Error):
@@ -223,7 +214,6 @@ class Cluster:
         if entry.events and _CLUSTER_KEY in entry.items:
             if entry.cluster not in self._etcd_clusters:
                 self._etcd_clusters.append(entry.cluster)
-                self._etcd_numbers[entry.cluster] = _recoveries(entry)
                 self.note(f"etcd number {_recoveries(entry)} is in use")
                 for key in self.missing(
                     {key.decode().removeprefix(KEY_PREFIX) for key in entry.items}

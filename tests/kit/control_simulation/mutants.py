@@ -76,6 +76,14 @@ MUTANTS: Final = {
         violation="two clusters",
         module="tests.sim.failed_drives",
     ),
+    "given-up-volumes-outrank-the-operator": Mutant(
+        _CONTROL + "rebuild.Recovery._plan",
+        "self._clock.now()",
+        "0",
+        seed=9,
+        violation="two clusters",
+        module="tests.sim.given_up_volumes",
+    ),
     "temporary-mirror-is-durable": Mutant(
         _CONTROL + "durable_writes.DurableWrites.confirm",
         "self._home.is_mirror_on_drive",

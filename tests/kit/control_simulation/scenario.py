@@ -462,16 +462,27 @@ class Scenario:
     # --- the operator
 
     async def _give_up_volumes(self) -> None:
-        """The original volumes of the empty nodes are permanently lost. The operator accepts the loss of what only they had."""
+        """The operator takes the original volumes of the empty nodes for lost, and accepts the loss of what only they had."""
         if set(self._exchanged.values()) == {"empty"}:
-            self._note(f"the original volumes of {[*self._exchanged]} are destroyed")
+            self._note(f"the original volumes of {[*self._exchanged]} are given up")
             self._restore()
             left = [d for host in self._hosts if host not in self._exchanged for d in host.drives]
             self.cluster.forgive(left)
-            self.cluster.forget_etcds(above=max(_age(drive)[0] for drive in left))
-            self._exchanged.clear()
+            hosts, self._exchanged = [*self._exchanged], {}
             self._has_operator = self._needs_operator = True
             await self._expect_service("the operator has given up the lost volumes")
+            await self._mount_given_up(hosts)
+
+    async def _mount_given_up(self, hosts: list[Host]) -> None:
+        """The volumes return for a while, and must undo nothing that has happened since."""
+        for replacing in ("given-up", "new"):
+            for host in hosts:
+                self._note(f"{host} is stopped, and gets its {replacing} volumes")
+                host.exchange("empty")
+            self._restore()
+            self._send_changes()
+            await self._wait(self._chance.choice([1, 6, 12]))
+        await self._expect_service("the given-up volumes are gone again")
 
     async def _recover(self) -> None:
         """Run `cluster recover` without giving up any node or volume. It may refuse, but must lose nothing."""

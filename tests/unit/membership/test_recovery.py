@@ -88,6 +88,14 @@ def test_a_mirror_from_before_an_earlier_recovery_is_not_the_newest():
     assert (plan.source, plan.not_heard) == ("n3", ("n4:1",))
 
 
+def test_a_rebuild_without_a_node_outranks_those_that_it_may_know():
+    etcd, before = MemoryEtcd(), SystemClock().now()
+    lost = node("n2", etcd, 9, recoveries=3)
+    lost.is_connected = False
+    asyncio.run(RECOVER.call(node("n1", etcd, 5, [lost]), ["n2"]))
+    assert int(etcd.items[RECOVERIES_KEY].value) >= before
+
+
 def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
     async def scenario():
         etcd = MemoryEtcd()
