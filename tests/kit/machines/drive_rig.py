@@ -32,6 +32,10 @@ _HEALING_S: Final = 180.0
 _UNPROMISED_S: Final = 8.0
 """The time to wait for a status that the store has not promised to serve."""
 _SIZE_MIB: Final = 1024
+_CAUSES: Final = re.compile(
+    r"(?m)(?<=T)\S+Z \[(?:warning|error) *\] (?:request_failed|drive_|node_|shard_|serving_).*"
+)
+"""The log lines that explain a failed request. CI shows only the output of a test."""
 _TUNED: Final = {
     **few_partitions(8),
     **FEW_FOLDERS,
@@ -76,8 +80,10 @@ def drive_rig(folder: Path, layout: str, name: str) -> Iterator[DriveRig]:
         except Exception as error:
             kept = CURRENT / "results" / "drives" / name
             kept.mkdir(parents=True, exist_ok=True)
-            for log in folder.glob("*.log"):
+            for log in sorted(folder.glob("*.log")):
                 shutil.copy(log, kept)
+                for line in _CAUSES.findall(log.read_text(errors="replace"))[-6:]:
+                    error.add_note(f"{log.stem} {' '.join(line.split())[:300]}")
             error.add_note(f"Faults: {rig.faults}. The logs are in {kept}.")
             raise
 
