@@ -125,3 +125,30 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
         keys = [item.key for item in mirror.list("", after="", limit=0)]
     assert "buckets/photos" in keys
     assert [key for key in keys if not declaration_of(key)] == []
+
+
+def test_lost_nodes_are_expelled_although_their_replacements_already_run(cluster):
+    client = cluster.client(0, attempts=10)
+    client.create_bucket(Bucket="photos")
+    wait_until_redundant(cluster)
+    cluster.kill(1, 2)
+    directories = [cluster.directories(node)[0] for node in (1, 2)]
+    originals = [
+        directory.rename(directory.with_name(f"{directory.name}.old")) for directory in directories
+    ]
+    for node in (1, 2):
+        cluster.start(node)
+    without = [f"--without={cluster._address(node, 2)}" for node in (1, 2)]
+    wait_until(
+        lambda: cluster.cluster_command(0, "recover", "--dry-run", *without),
+        "a dry run",
+        accept=lambda run: run.returncode == 1,
+    )
+    done = cluster.cluster_command(0, "recover", *without)
+    assert done.returncode == 1, done
+    client.put_object(Bucket="photos", Key="later", Body=b"kept")
+
+    cluster.kill(1)
+    shutil.rmtree(directories[0])
+    originals[0].rename(directories[0])
+    assert_expelled(cluster, 1)

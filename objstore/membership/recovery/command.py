@@ -16,7 +16,7 @@ Every step is idempotent, so the command can be repeated after a crash at any po
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -234,7 +234,7 @@ class ClusterRecovery:
                     raise  # Otherwise the nodes have rebuilt etcd by themselves meanwhile.
         if not (report.changes_catalog or plan.obstacle):
             return report
-        return await self._recover_catalog(etcd, command.without, report.shard_loss)
+        return await self._recover_catalog(etcd, command.without, report.shard_loss, plan.expelled)
 
     async def _plan(
         self, without: Sequence[str], mirror: Client | None = None, *, is_first: bool = False
@@ -278,8 +278,13 @@ class ClusterRecovery:
         return surveys, [peer.address for peer in errors]
 
     async def _recover_catalog(
-        self, etcd: Recovered | None, without: Sequence[str], loss: ShardLoss | None
+        self,
+        etcd: Recovered | None,
+        without: Sequence[str],
+        loss: ShardLoss | None,
+        expelled: Collection[NodeId],
     ) -> RecoveryReport:
+        """`expelled` is from the first plan. Later plans lack the nodes whose records a replacement has taken over."""
         restarts = None
         while restarts is None:
             plan, content, clients = await _retry(partial(self._plan, without))
@@ -292,7 +297,7 @@ class ClusterRecovery:
                 lost=report.lost_nodes,
             )
             await _retry(partial(self._control.put, PENDING_KEY, msgspec.json.encode(report)))
-            await _retry(partial(self._give_up_nodes, plan))
+            await _retry(partial(self._give_up_nodes, plan, expelled))
             for address, file in plan.to_set_aside:
                 await _retry(partial(_SET_ASIDE.call, clients[address], file))
             if not plan.to_set_aside:
@@ -328,11 +333,12 @@ class ClusterRecovery:
             restarts |= {each: Restart(replica, epoch) for each, epoch in epochs[name].items()}
         return restarts
 
-    async def _give_up_nodes(self, plan: RecoveryPlan) -> None:
+    async def _give_up_nodes(self, plan: RecoveryPlan, expelled: Collection[NodeId]) -> None:
         def removed(record: NodeRecord) -> NodeRecord:
             return msgspec.structs.replace(record, out=REMOVED)
 
-        for node in plan.expelled:
+        returned = {peer.node_id for peer in self._peers if peer.is_connected}
+        for node in sorted({*plan.expelled, *(set(expelled) - returned)}):
             await self._control.put(EXPELLED + node, b"")
         for record in plan.removed:
             await record_node(self._control, record.node_id, removed)
