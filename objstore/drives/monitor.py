@@ -301,7 +301,7 @@ class DriveMonitor:
         elif self._control.was_full(data_dir.drive_id):
             await self._try(data_dir, self._catch_up)
         elif data_dir.is_suspect and await self._can_do_without(data_dir):
-            self._take_offline(data_dir, "its filesystem failed earlier")
+            self._take_offline(data_dir, "it may have lost writes")
 
     async def _record_failure(self, data_dir: DataDirectory) -> None:
         data_dir.failures += 1
