@@ -15,7 +15,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.model.errors import ObjstoreError
 
-__all__ = ["FOLDER", "StoredMirror", "cluster_known_in", "mirror_in"]
+__all__ = ["FOLDER", "StoredMirror", "cluster_known_in", "has_intact_mirror", "mirror_in"]
 
 FOLDER: Final = "cluster"
 """Name of the folder of a data directory that holds a copy of the etcd mirror, and possibly the data of an etcd member."""
@@ -45,6 +45,16 @@ def mirror_in(directory: Path) -> StoredMirror:
                         cluster.value.decode(),
                     )
     return StoredMirror()
+
+
+def has_intact_mirror(directory: Path) -> bool:
+    """Return whether a data directory has a mirror whose records all match their checksums. Blocks."""
+    with (
+        suppress(ObjstoreError, apsw.Error, OSError, TypeError, ValueError),
+        closing(ControlReader(directory / FOLDER / CONTROL_FILE_NAME)) as reader,
+    ):
+        return bool(reader.list("", after="", limit=0))
+    return False
 
 
 def cluster_known_in(directory: Path) -> str:

@@ -203,6 +203,7 @@ class EtcdNode:
                 self._member is not None
                 and (self._member.has_wrong_version or self._member.is_damaged)
             ),
+            self._peers.roster.node_id,
         )
 
     async def members_count(self) -> int:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 from objstore.cluster.etcd.member_files import has_member_data, read_fence
-from objstore.drives.control_mirror import FOLDER, StoredMirror, mirror_in
+from objstore.drives.control_mirror import FOLDER, StoredMirror, has_intact_mirror, mirror_in
 from objstore.drives.labels import read_labels
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
@@ -66,7 +66,7 @@ def has_member(directory: Path) -> bool:
 
 
 def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation:
-    """Return the directory with the newest mirror, and the one for the etcd member. Changes nothing, and blocks.
+    """Return the directory with the best mirror (newest, then intact), and the one for the etcd member. Changes nothing; blocks.
 
     An empty directory may be a mount point without its drive. Only the bootstrap of a new cluster writes etcd's data there.
     """
@@ -79,9 +79,9 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
     ages = {at: unless_hung(mirror_in, at, default=StoredMirror()) for at in usable}
     member = max(usable, key=lambda at: (unless_hung(has_member, at, default=False), ages[at]))
     ids = tuple(label.drive for label in read_labels(own).values())
-    return ControlLocation(
-        max([member, *usable], key=ages.__getitem__), member, directories, node, ids
-    )
+    newest = [at for at in dict.fromkeys([member, *usable]) if ages[at] == max(ages.values())]
+    intact = (at for at in newest if unless_hung(has_intact_mirror, at, default=False))
+    return ControlLocation(next(intact, newest[0]), member, directories, node, ids)
 
 
 def _owner(directory: Path) -> str | None:

@@ -27,10 +27,11 @@ import structlog
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.mirror_messages import Position
-from objstore.cluster.control.store import CLUSTER_KEY, Precondition
+from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.folder_io import in_folder
+from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.peer import Peer
 from objstore.membership.control.backup import (
     RESTORED_KEY,
@@ -41,7 +42,7 @@ from objstore.membership.control.backup import (
 )
 from objstore.membership.control.directory import ControlDirectory
 from objstore.membership.control.rebuild_rules import Evidence, RecoveryState, judge
-from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
+from objstore.model.errors import CorruptRecord, InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
@@ -144,6 +145,7 @@ class Seat(NamedTuple):
     """Returns a client for the etcd to fill. For a managed etcd it reaches only the member of this node."""
     cannot_start: Callable[[], bool] = bool
     """Returns whether the member's data is damaged, or the installed etcd may not open it."""
+    node_id: str = ""
 
 
 class _Plan(NamedTuple):
@@ -170,7 +172,7 @@ class Recovery:
         self._source = source
         self._peers = peers
         self._clock = clock
-        self._address = seat.address
+        self._address, self._node_id = seat.address, seat.node_id
         self._local_etcd = seat.etcd
         self._members_count = seat.members_count
         self._cannot_start = seat.cannot_start
@@ -422,22 +424,26 @@ class Recovery:
         count = await self._members_count() if any(each.has_etcd for each in states) else 0
         judge(states, silent, lost, members_count=count)
         plan = await self._choose(states, silent)
-        if plan.result.not_heard or plan.result.backup_at:
+        if plan.result.not_heard or plan.result.backup_at or self._has_absent_node(plan.content):
             # The drives that are given up may know of later rebuilds, and may return. The time in ms exceeds their numbers.
             number = max(fence + 1, self._clock.now())
             return plan._replace(content=recovered_content(plan.content, number))
         return plan
 
+    def _has_absent_node(self, content: Mapping[str, bytes]) -> bool:
+        """A node that runs on other drives has another ID, and its mirror says nothing about the recorded node."""
+        present = {self._node_id, *(peer.node_id for peer in self._peers)}
+        records = (decode_node(Item(k, v, 0)) for k, v in content.items() if k.startswith(NODES))
+        return any(each.is_data_node and each.node_id not in present for each in records)
+
     async def _choose(
         self, states: Sequence[RecoveryState], silent: Collection[str], recoveries: int = 0
     ) -> _Plan:
-        """Fetch the newest mirror. One that missed a rebuild may have a higher revision, so the generation ranks first."""
-        newest = max(states, key=lambda each: (bool(each.cluster), each.generation, each.revision))
-        saved = await self._fetch(newest.address)
+        source, saved = await self._fetch_newest(states)
         content = recovered_content(saved.content, recoveries or 1 + max(s.fence for s in states))
         blank = [each.address for each in states if not each.cluster]
         result = Recovered(
-            source=newest.address,
+            source=source,
             items=len(content),
             not_heard=tuple(sorted([*silent, *blank])),
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
@@ -462,6 +468,18 @@ class Recovery:
             generation = state.generation or peer.control_position[:2] or states[0].generation
             states.append(msgspec.structs.replace(state, generation=generation))
         return states, {*without, *(peer.address for peer in errors)}
+
+    async def _fetch_newest(self, states: Sequence[RecoveryState]) -> tuple[str, SavedControl]:
+        """Return a node and its mirror. One that missed a rebuild may have a higher revision, so the generation ranks first."""
+        ranks = {one.address: (bool(one.cluster), one.generation, one.revision) for one in states}
+        newest = [address for address, rank in ranks.items() if rank == max(ranks.values())]
+        for address in newest:
+            with suppress(CorruptRecord):
+                return address, await self._fetch(address)
+        raise InvalidArgument(
+            f"the mirror of etcd on {' and '.join(newest)} is damaged, and no other node has its last changes. To give those up, "
+            "stop that node, move cluster/control.sqlite* out of its directories, start it, and run `cluster recover`"
+        )
 
     async def _fetch(self, address: str) -> SavedControl:
         if address == self._address:

@@ -6,7 +6,7 @@ import asyncio
 import random
 import shutil
 import threading
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
 import apsw
@@ -393,6 +393,22 @@ def test_the_member_stays_on_an_outdated_drive_while_it_serves_or_has_no_other(
             await until(lambda: member.is_on(second))
 
     asyncio.run(scenario())
+
+
+def test_startup_prefers_an_intact_copy_of_the_newest_mirror(tmp_path):
+    first, second = drives = [drive(tmp_path, name) for name in "ab"]
+
+    async def fill():
+        async with node_on([first], MemoryEtcd(), None) as node:
+            await node.put("key", b"value")
+
+    asyncio.run(fill())
+    shutil.copytree(first / "cluster", second / "cluster", dirs_exist_ok=True)
+    assert locate_control(drives, "own").mirror == first
+    with closing(apsw.Connection(str(mirror_file(first)))) as file:
+        file.execute("UPDATE items SET value=x'00' WHERE key='key'")
+    assert locate_control(drives, "own").mirror == second
+    assert locate_control([first], "own").mirror == first
 
 
 def test_startup_finds_the_newest_mirror_and_the_member_in_any_position(tmp_path):

@@ -12,6 +12,7 @@ from objstore.clock import SystemClock
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY, Item
+from objstore.cluster.nodes import STORAGE, NodeRecord, record_node
 from objstore.membership.control.rebuild import (
     PLAN_REBUILD,
     RECOVER,
@@ -19,7 +20,7 @@ from objstore.membership.control.rebuild import (
     Seat,
 )
 from objstore.membership.control.rebuild_rules import RecoveryState, judge
-from objstore.model.errors import InvalidArgument
+from objstore.model.errors import CorruptRecord, InvalidArgument
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient, router_with
 
@@ -53,9 +54,15 @@ def test_nodes_without_drives_stop_a_rebuild_only_if_they_may_be_most_voters():
             judge([failed, other], [], [], members_count=3)
 
 
-def node(address, etcd, revision, peers=(), recoveries=0):
+def node(address, etcd, revision, peers=(), recoveries=0, more=()):
     """Return a client for a node whose mirror is at `revision`, beside an external etcd."""
-    items = [Item(CLUSTER_KEY, b"c", 1), Item("key", b"%d" % revision, revision)]
+    items = [Item(CLUSTER_KEY, b"c", 1), Item("key", b"%d" % revision, revision), *more]
+
+    async def list_items(_prefix):
+        if None in items:
+            raise CorruptRecord("a record does not match its checksum")
+        return items
+
     mirror = SimpleNamespace(
         cluster="c",
         position=Position(recoveries, 0, revision),
@@ -65,10 +72,12 @@ def node(address, etcd, revision, peers=(), recoveries=0):
         fence=recoveries,
         reach=lambda _: asyncio.sleep(0),
         revision=lambda: asyncio.sleep(0, revision),
-        list=lambda _: asyncio.sleep(0, items),
+        list=list_items,
     )
     home = SimpleNamespace(control=mirror, join=lambda: None, member_folder=None)
-    seat = Seat(address, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(etcd))
+    seat = Seat(
+        address, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(etcd), bool, address
+    )
     recovery = Recovery(home, etcd, peers, SystemClock(), seat)
     client = RouterClient(router_with(recovery.register), address)
     client.is_connected = True
@@ -94,6 +103,27 @@ def test_a_rebuild_without_a_node_outranks_those_that_it_may_know():
     lost.is_connected = False
     asyncio.run(RECOVER.call(node("n1", etcd, 5, [lost]), ["n2"]))
     assert int(etcd.items[RECOVERIES_KEY].value) >= before
+
+
+@pytest.mark.parametrize(("recorded", "is_given_up"), [("n1", False), ("n2", False), ("old", True)])
+def test_a_rebuild_outranks_the_recorded_node_of_an_address(recorded, is_given_up):
+    etcd = MemoryEtcd()
+    record = NodeRecord(recorded, "n2", roles=(STORAGE,))
+    asyncio.run(record_node(records := MemoryEtcd(), recorded, lambda _: record))
+    called = node("n1", etcd, 5, [node("n2", etcd, 4)], more=records.items.values())
+    asyncio.run(RECOVER.call(called, []))
+    assert (int(etcd.items[RECOVERIES_KEY].value) > 1) == is_given_up
+
+
+def test_a_damaged_mirror_gives_way_only_to_one_that_is_as_new():
+    def plan(revision):
+        called = node("n1", etcd, 9, [node("n2", etcd, revision)], more=[None])
+        return asyncio.run(PLAN_REBUILD.call(called, []))
+
+    etcd = MemoryEtcd()
+    assert plan(9).source == "n2"
+    with pytest.raises(InvalidArgument, match="on n1 is damaged, and no other node has"):
+        plan(8)
 
 
 def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
