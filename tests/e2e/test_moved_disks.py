@@ -94,6 +94,7 @@ def test_outdated_copies_are_recovered_if_they_hold_the_last_catalogs(cluster):
 
 
 def test_the_dry_run_counts_the_objects_that_need_the_lost_nodes(cluster):
+    wait_until(lambda: cluster.ask("check").returncode == 0, "the survivor to have the last write")
     cluster.kill(1, 2)
     lost = [cluster.peer_address(node) for node in (1, 2)]
     report = recover(cluster, "--dry-run", *(f"--without={address}" for address in lost))
