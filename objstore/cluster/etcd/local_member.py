@@ -183,7 +183,7 @@ class LocalMember:
         self._is_joining = False
         self._failures = FailedStarts()
         self._generation = 0
-        """The number of recoveries before the etcd that this member belongs to."""
+        """The number of the recovery that created this member's etcd, or 0."""
         self._has_exited = False
         """Whether the etcd process has exited by itself. If so, the node checks whether its member was removed from etcd."""
         self.serving = asyncio.Event()

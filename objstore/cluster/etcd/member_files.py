@@ -89,7 +89,7 @@ class MemberFiles:
         return has_member_data(self.directory)
 
     def generation(self) -> int | None:
-        """Return the number of recoveries before the etcd that the data belongs to, or None if that is not recorded."""
+        """Return the number of the recovery that created the data's etcd, or None if that is not recorded."""
         for marker in (self._bootstrap, self._joining):
             with suppress(FileNotFoundError, ValueError):
                 return int(marker.read_text(encoding="ascii").partition(_TOKEN)[2])

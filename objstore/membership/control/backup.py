@@ -57,7 +57,7 @@ class SavedControl(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def position(self) -> tuple[int, int]:
-        """The number of recoveries, then the revision. It orders backups, because a recovery starts the revisions again."""
+        """The number of the last recovery, then the revision. It orders backups, because a recovery restarts the revisions."""
         return int(self.content.get(RECOVERIES_KEY, b"0")), self.revision
 
 
