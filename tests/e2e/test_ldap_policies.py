@@ -67,6 +67,7 @@ async def store_policy(rng, sides, name):
 async def open_side(server, stack):
     """Give each user a session and an access key."""
     side, url = await Side(server).open(stack), server.endpoint_url
+    await side.fill()
     for name, dn in HOLDERS.items():
         await side.admin(
             "add-canned-policy", policy(allow("s3:*", Resource=["arn:aws:s3:::*"])), name=name
