@@ -126,7 +126,11 @@ def test_cluster_fails_over_and_restarts_without_free_space_or_inodes(tmp_path):
         wait_until(lambda: all(one.exists() and one.stat().st_size for one in ballast), "ballast")
         store.exhaust()
         store.await_notice("3 of 3 drives out of space; uploads fail")
-        assert not any(store.put(f"new-{size}", bytes(size)) for size in SIZES)
+        # The catalogs poll their drives separately, so an inline object can still succeed after the notice.
+        wait_until(
+            lambda: not any(store.put(f"new-{size}", bytes(size)) for size in SIZES),
+            store.log_tails,
+        )
         store.kill(0)
         store.check_reads_and_deletes()
         store.stop(1, 2)
