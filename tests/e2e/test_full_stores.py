@@ -130,6 +130,7 @@ def test_cluster_fails_over_and_restarts_without_free_space_or_inodes(tmp_path):
         wait_until(
             lambda: not any(store.put(f"new-{size}", bytes(size)) for size in SIZES),
             store.log_tails,
+            timeout_s=5,  # limits.md promises a few seconds.
         )
         store.kill(0)
         store.check_reads_and_deletes()
