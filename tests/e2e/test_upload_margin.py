@@ -123,7 +123,7 @@ def test_copies_need_space_only_once(tmp_path):
         store.start_all()
         store.seed()
         store.copy_all(50)
-        store.leave(3, store.reserve_bytes(3) + 24 * MIB)  # The databases take 6 to 9 MiB.
+        store.leave(3, store.reserve_bytes(3) + 24 * MIB)  # The databases take about 7 MiB.
         store.restart_with(4)
         store.await_metric("data_in_place")
         assert store.spare_bytes(3) < store.reserve_bytes(3) + 10 * MIB
