@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
-from objstore.metadata.replicas.log import LogEnd, log_ends
+from objstore.metadata.replicas.log import LogEnd, has_first_entry, log_ends
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import SliceDigest, read_slices
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
@@ -75,7 +75,13 @@ def read_replicas(
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         ends = log_ends(connection, only) if connection.table_exists("main", "replicas") else {}
-        return {
+        # A follower has no row in `partitions` until it applies its first entry.
+        unapplied = {
+            partition: ReplicaReading(0, b"", b"", end=end)
+            for partition, end in ends.items()
+            if has_first_entry(connection, partition)
+        }
+        return unapplied | {
             partition: _read(connection, partition, history or DamageHistory())._replace(
                 end=ends.get(partition)
             )

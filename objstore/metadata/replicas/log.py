@@ -32,7 +32,7 @@ from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.row_buffer import run_rows
 from objstore.model.names import PartitionId
 
-__all__ = ["LogEnd", "ReplicaLog", "is_one_statement", "log_ends"]
+__all__ = ["LogEnd", "ReplicaLog", "has_first_entry", "is_one_statement", "log_ends"]
 
 _SCHEMA: Final = (Path(__file__).parents[1] / "sqlite" / "replicas.sql").read_text(encoding="utf-8")
 _SELECT: Final = (
@@ -98,6 +98,11 @@ def log_ends(
         partition: LogEnd(epoch, entry, decode_membership(membership))
         for partition, epoch, entry, membership in rows
     }
+
+
+def has_first_entry(connection: apsw.Connection, partition: PartitionId) -> bool:
+    """Return whether a replica's log still starts at index 1, so that the replica needs no applied state to catch up."""
+    return connection.execute(_EPOCH_AT, (partition, 1)).get is not None
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:

@@ -6,14 +6,14 @@ from contextlib import closing
 
 import pytest
 
-from objstore.consensus import Membership
+from objstore.consensus import Entry, EntryKind, Epoch, HardState, Membership, Ready
 from objstore.metadata.replicas.comparison import (
     Agreement,
     ReplicaReading,
     compare_replicas,
     read_replicas,
 )
-from objstore.metadata.replicas.log import LogEnd
+from objstore.metadata.replicas.log import LogEnd, ReplicaLog
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.model.names import DriveId, PartitionId
 
@@ -65,6 +65,27 @@ def test_replica_that_is_not_yet_a_voter_is_reported_as_joining():
     ]
     readings[B] = {P: GOOD._replace(end=new)}
     assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.SAME, "")]
+
+
+@pytest.mark.parametrize(
+    ("indexes", "agreement"),
+    [((1, 2), Agreement.BEHIND), ((2,), Agreement.MISSING), ((), Agreement.MISSING)],
+)
+def test_follower_that_applied_nothing_is_behind_if_its_log_has_the_first_entry(
+    tmp_path, indexes, agreement
+):
+    """A new store can stop before its followers apply anything."""
+    path = tmp_path / "catalog.sqlite"
+    with closing(open_catalog_writer(path)) as connection:
+        log = ReplicaLog(connection)
+        log.create()
+        log.bootstrap({P: Membership((A, B, C))})
+        entries = [Entry(1, index, b"", EntryKind.NO_OP) for index in indexes]
+        log.persist(P, Ready(HardState(Epoch(1), A, 0), entries=entries))
+    for follower in (read_replicas(path), read_replicas(path, P)):
+        readings = {A: {P: GOOD}, B: {P: GOOD}, C: follower}
+        found = compare_replicas({P: frozenset((A, B, C))}, readings)
+        assert list(found) == [(P, agreement, "c")]
 
 
 def test_damaged_row_is_detected_by_its_checksum(tmp_path):
