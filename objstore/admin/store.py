@@ -168,7 +168,7 @@ class StoreView:
 
     async def _drive(self, known: KnownDrive) -> Drive:
         """A local drive has the usage that was last polled. A remote one is queried, and has that usage if it is busy."""
-        cause, usage = known.cause, self.inventory.usages().get(known.slot, _NO_USAGE)
+        cause, usage = known.cause, self.inventory.usages.get(known.slot, _NO_USAGE)
         if not known.is_local:
             try:
                 async with asyncio.timeout(_TIMEOUT_S):

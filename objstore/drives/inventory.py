@@ -89,7 +89,8 @@ class DriveInventory(Job):
         self.control = control
         self.out_after_s = out_after_s
         self.catalog_after_s = min(_CATALOG_AFTER_S, out_after_s or _CATALOG_AFTER_S)
-        self.usages: Callable[[], Mapping[DriveId, DriveUsage]] = dict
+        self.usages: dict[DriveId, DriveUsage] = {}
+        """The last response of each drive, by slot. The job `DriveGauges` keeps it current."""
         self.marks: Marks = {}
         self._directories = directories
         self._remote = remote
@@ -116,7 +117,7 @@ class DriveInventory(Job):
 
     def all(self) -> list[KnownDrive]:
         """Return the drives of this node, followed by those of the others."""
-        own, usages = self._directories.node_id, self.usages()
+        own, usages = self._directories.node_id, self.usages
         lists = {own: published_directories(self._directories), **(self._remote or dict)()}
         found = {one.slot: (node, one) for node, listed in lists.items() for one in listed}
         for slot, record in self._records.items():

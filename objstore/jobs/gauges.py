@@ -70,6 +70,7 @@ class DriveGauges(Job):
         all_drives: Mapping[DriveId, Drive] | None = None,
         on_remote_low: Callable[[frozenset[DriveId]], None] = lambda _drives: None,
         shown: Callable[[], Iterable[DriveId]] | None = None,
+        usages: dict[DriveId, DriveUsage] | None = None,
     ) -> None:
         """`on_remote_low` gets the IDs of the remote drives that are down to their free-space reserve, after each run."""
         super().__init__()
@@ -79,7 +80,7 @@ class DriveGauges(Job):
         self._shown = shown or local.keys
         """Returns the slots that the gauges show. One that is not in `local` is offline."""
         self._due_s: dict[DriveId, float] = {}
-        self.usages: dict[DriveId, DriveUsage] = {}
+        self.usages = {} if usages is None else usages
         """The last response of each drive, by slot. An offline drive has a size of 0."""
 
     def gauges(self) -> Iterator[Gauge]:
@@ -91,7 +92,8 @@ class DriveGauges(Job):
         now_s, drives = monotonic(), dict(self._drives)
         due = [slot for slot in drives if now_s >= self._due_s.get(slot, 0.0)]
         await asyncio.gather(*(self._poll(slot, drives[slot]) for slot in due))
-        self.usages = {slot: self.usages[slot] for slot in drives if slot in self.usages}
+        for slot in self.usages.keys() - drives.keys():
+            del self.usages[slot]
         low = (slot for slot, usage in self.usages.items() if not usage.takes_bytes(0))
         self._on_remote_low(frozenset(drives[s].drive_id for s in low if s not in self._local))
         return JobState.IDLE

@@ -96,18 +96,12 @@ class Account:
         return filter(None, (self._accounts.token_bucket(key, unit) for key in self._keys))
 
 
-async def _alone(demands: Demands) -> Demands:
-    return demands
-
-
 class Accounts:
     """The accounts of one process, and the limits that it knows."""
 
     def __init__(self) -> None:
         self.limits: dict[str, RateLimit] = {}
         """By the text of the subject. An account's limit covers all its principals, and its key is the account ID."""
-        self.exchange: Callable[[Demands], Awaitable[Demands]] = _alone
-        """Reports the demands of this process, and returns those of the whole store for the same limits."""
         self._accounts: dict[tuple[str, str], Account] = {}
         self._token_buckets: dict[tuple[str, str], TokenBucket] = {}
         self._recent: deque[tuple[int, Account, Usage]] = deque(maxlen=_RECENT_MAX)
@@ -151,8 +145,11 @@ class Accounts:
             tokens.change_limit(limit)
         return tokens
 
-    async def share_limits(self) -> None:
-        """Adapt this process's shares to the demand, until cancelled. It sleeps while no limit is in use."""
+    async def share_limits(self, exchange: Callable[[Demands], Awaitable[Demands]]) -> None:
+        """Adapt this process's shares to the demand, until cancelled. It sleeps while no limit is in use.
+
+        `exchange` reports the demands of this process, and returns those of the whole store for the same limits.
+        """
         is_new = False
         while True:
             # Other processes may have begun at the same moment, so a first exchange is soon repeated.
@@ -165,7 +162,7 @@ class Accounts:
                     del self._token_buckets[key]
             own = {key: tokens.report() for key, tokens in self._token_buckets.items()}
             with suppress(ObjstoreError):  # The last shares stay.
-                for key, total in (await self.exchange(own)).items():
+                for key, total in (await exchange(own)).items():
                     if key in self._token_buckets:
                         self._token_buckets[key].share(own[key], total)
             await asyncio.sleep(_EXCHANGE_S_MIN)

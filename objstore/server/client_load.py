@@ -26,7 +26,7 @@ from objstore.scheduling.limits import Demand
 from objstore.scheduling.usage import UsageReport
 from objstore.tasks import gather
 
-__all__ = ["NodeLoad", "report_lanes_to_main", "report_to_main"]
+__all__ = ["WORKER_USAGE", "NodeLoad", "report_demands_to_main", "report_lanes_to_main"]
 
 _EXPIRY_S: Final = 3.0
 _COLLECT_S: Final = 0.03
@@ -55,10 +55,8 @@ WORKER_USAGE: Final = Method[None, UsageReport]("owner.usage", 2.0)
 NODE_USAGE: Final = Method[None, UsageReport]("load.usage", 3.0)
 
 
-def report_to_main(router: Router, accounts: Accounts, main: Client, name: str) -> None:
-    """In a worker: exchange demands through the main process, and give it the usage."""
-    accounts.exchange = lambda demands: WORKER_DEMAND.call(main, DemandReport(name, demands))
-    router.register_immediate(WORKER_USAGE, lambda _: accounts.usage())
+async def report_demands_to_main(main: Client, name: str, demands: Demands) -> Demands:
+    return await WORKER_DEMAND.call(main, DemandReport(name, demands))
 
 
 async def report_lanes_to_main(main: Client, name: str, samples: Samples) -> Limits:
@@ -102,7 +100,6 @@ class NodeLoad:
         self._local, self._remote = _Reports(), _Reports()
         self._is_sending = False
         self._limit = ConcurrencyLimit()
-        accounts.exchange = lambda demands: self._exchange(DemandReport("", demands))
 
     def serve_workers(self, router: Router, workers: Callable[[], Iterable[Client]]) -> None:
         self._workers = workers
@@ -114,6 +111,9 @@ class NodeLoad:
         router.register_immediate(NODE_DEMAND, self._remote.put)
         router.register(NODE_USAGE, lambda _: self._node_usage())
         router.register(NODE_LANES, lambda one: self._limit.report(one.sender, one.samples))
+
+    async def report_demands(self, demands: Demands) -> Demands:
+        return await self._exchange(DemandReport("", demands))
 
     async def report_lanes(self, samples: Samples, worker: str = "") -> Limits:
         """If the other node fails or has an older release, this one adapts a limit of its own."""

@@ -71,7 +71,7 @@ class MinioMetrics:
     async def _node(self) -> list[Sample]:
         await _attempt(self._gather())
         samples = request_samples(self._path.parts.metrics.operations())
-        usages = self._backend.inventory.usages()
+        usages = self._backend.inventory.usages
         for drive in self._backend.inventory.counted(is_local=True):
             if not drive.cause and (usage := usages.get(drive.slot)) and usage.total_bytes:
                 total, free = usage.total_bytes, usage.free_bytes
@@ -81,7 +81,7 @@ class MinioMetrics:
 
     def _store(self) -> Iterator[Sample]:
         backend, counts = self._backend, self._drive_counts
-        drives, usages = backend.inventory.counted(), backend.inventory.usages()
+        drives, usages = backend.inventory.counted(), backend.inventory.usages
         online = [one.slot for one in drives if not one.cause]
         states = [view.state for view in backend.peers.views()] if backend.peers else ["self"]
         nodes_online = sum(state in {"self", "alive", "suspect"} for state in states)

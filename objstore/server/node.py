@@ -385,8 +385,10 @@ async def _open_endpoints(
 async def _node_load(
     process: Process, backend: Backend, path: RequestPath, workers: WorkerGroup | None
 ) -> NodeLoad:
-    load = NodeLoad(path.gateway.scheduler.accounts)
-    await process.start(partial(path.gateway.scheduler.follow_limit, load.report_lanes))
+    scheduler = path.gateway.scheduler
+    load = NodeLoad(scheduler.accounts)
+    await process.start(partial(scheduler.accounts.share_limits, load.report_demands))
+    await process.start(partial(scheduler.follow_limit, load.report_lanes))
     if workers is not None:
         load.serve_workers(workers.router, workers.serving)
     if backend.peers is not None:

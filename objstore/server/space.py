@@ -28,8 +28,9 @@ def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
     def shown() -> list[DriveId]:
         return [one.slot for one in inventory.counted(is_local=True)]
 
-    job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low, shown)
-    inventory.usages = lambda: job.usages
+    job = DriveGauges(
+        backend.directories.drives, backend.drives, on_remote_low, shown, inventory.usages
+    )
 
     def usages() -> dict[DriveId, DriveUsage]:
         return {d.slot: job.usages[d.slot] for d in inventory.counted() if d.slot in job.usages}

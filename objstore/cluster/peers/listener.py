@@ -58,15 +58,16 @@ class PeerListener:
         local: LocalNode,
         router: Router,
         take_bulk: TakeBulk,
+        on_call: Callable[[Handshake], None],
     ) -> None:
+        """`on_call` receives the remote node's handshake whenever an incoming RPC connection is accepted."""
         self._listening = listening
         self._local = local
         self._router = router
         self._take_bulk = take_bulk
         self._unauthenticated = asyncio.Semaphore(_UNAUTHENTICATED_MAX)
         self._connections: dict[str, dict[asyncio.Task[None], Handshake]] = {}
-        self.on_call: Callable[[Handshake], None] = lambda _handshake: None
-        """A callback that receives the remote node's handshake whenever an incoming RPC connection is accepted."""
+        self._on_call = on_call
 
     def callers(self) -> list[Handshake]:
         """Return the handshakes of the nodes that have an RPC connection to this one."""
@@ -179,7 +180,7 @@ class PeerListener:
                 task.cancel()
             if earlier:
                 await asyncio.wait(earlier)
-            self.on_call(handshake)
+            self._on_call(handshake)
             limits = TransportLimits()
             handle = partial(self._handle, handshake.node_id, this_task)
             await FramedConnection(stream, handshake.name, handle, limits).run()

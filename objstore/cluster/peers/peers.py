@@ -93,8 +93,10 @@ class Peers:
             self._stack.callback(listening.close)
         service = BulkService(self.local, self.router, self._allocate, self.payload_budget)
         self._stack.push_async_callback(service.close)
-        listener = PeerListener(self._listening, self.local, self.router, service.take)
-        listener.on_call, self.callers = self._on_incoming, listener.callers
+        listener = PeerListener(
+            self._listening, self.local, self.router, service.take, self._on_incoming
+        )
+        self.callers = listener.callers
         await self._stack.enter_async_context(self._tasks.add(listener.run, self.watch.run))
         return self
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine, Sequence, Sized
 from contextlib import AsyncExitStack
 from functools import partial
@@ -47,9 +48,12 @@ async def open_catalog(
     )
     peers.watch.on_change = lambda _transition: node.coordination.wake()
     stack.push_async_callback(node.close)
-    permit = await initial_permit(control)
+    requested = asyncio.Event()
+    permit = await initial_permit(control, requested)
     replicas = LocalReplicas(node, patient, sites, permit)
-    granting = supervised().add(partial(grant_on_request, permit, control), may_return=True)
+    granting = supervised().add(
+        partial(grant_on_request, permit, control, requested), may_return=True
+    )
     await stack.enter_async_context(granting)
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()

@@ -22,14 +22,18 @@ __all__ = ["grant_on_request", "initial_permit"]
 _CHECK_AGAIN_S: Final = 2.0
 
 
-async def initial_permit(control: ControlStore) -> PackingPermit:
-    return PackingPermit(is_granted=await mirrored_level(control) >= PACKED_RECORDS.level)
+async def initial_permit(control: ControlStore, requested: asyncio.Event) -> PackingPermit:
+    return PackingPermit(
+        is_granted=await mirrored_level(control) >= PACKED_RECORDS.level,
+        request=partial(_set_from_thread, asyncio.get_running_loop(), requested),
+    )
 
 
-async def grant_on_request(permit: PackingPermit, control: ControlStore) -> None:
+async def grant_on_request(
+    permit: PackingPermit, control: ControlStore, requested: asyncio.Event
+) -> None:
     """Check the feature level whenever a catalog file has long records to store. Return once the permit is granted."""
-    gate, requested = FeatureGate(control), asyncio.Event()
-    permit.request = partial(_set_from_thread, asyncio.get_running_loop(), requested)
+    gate = FeatureGate(control)
     while not permit.is_granted:
         await requested.wait()
         requested.clear()

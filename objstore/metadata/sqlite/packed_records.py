@@ -90,9 +90,9 @@ def triggers() -> str:
 class PackingPermit:
     """Whether the catalog files of a node may store packed records, which older releases cannot read. Any thread may use it."""
 
-    def __init__(self, *, is_granted: bool) -> None:
+    def __init__(self, *, is_granted: bool, request: Callable[[], object] = lambda: None) -> None:
         self.is_granted = is_granted
-        self.request: Callable[[], object] = lambda: None
+        self.request = request
         """Called when a file stores long records in the plain form, for lack of the permit."""
 
 

@@ -35,7 +35,7 @@ from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
 from objstore.scheduling.memory import BUDGET
-from objstore.server.client_load import report_lanes_to_main, report_to_main
+from objstore.server.client_load import WORKER_USAGE, report_demands_to_main, report_lanes_to_main
 from objstore.server.http.certificate_watch import reload_certificate
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
@@ -161,7 +161,9 @@ async def _open(
     gateway = path.gateway
     router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
-    report_to_main(router, gateway.scheduler.accounts, context.main, context.name)
+    router.register_immediate(WORKER_USAGE, lambda _: gateway.scheduler.accounts.usage())
+    exchange = partial(report_demands_to_main, context.main, context.name)
+    await process.start(partial(gateway.scheduler.accounts.share_limits, exchange))
     report = partial(report_lanes_to_main, context.main, context.name)
     await process.start(partial(gateway.scheduler.follow_limit, report))
     register_iam_wait(router, gateway.directory)

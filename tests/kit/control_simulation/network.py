@@ -85,11 +85,17 @@ class Listener:
     """Stands in for `PeerListener`."""
 
     def __init__(
-        self, network: Network, _sockets: object, local: LocalNode, router: Router, _take: object
+        self,
+        network: Network,
+        _sockets: object,
+        local: LocalNode,
+        router: Router,
+        _take: object,
+        on_call: Callable[[Handshake], None],
     ) -> None:
         self.process, self.local, self.router = PROCESS.get(), local, router
         self.connections: dict[_Connection, Handshake] = {}
-        self.on_call: Callable[[Handshake], None] = lambda _handshake: None
+        self.on_call = on_call
         network.listeners[local.about.address] = self
         self.process.on_kill.append(lambda: network.listeners.pop(local.about.address))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import cache
 
@@ -75,12 +75,15 @@ def open_door(
 
 @asynccontextmanager
 async def listening(
-    local: LocalNode, router: Router, budget: PayloadBudget | None = None
+    local: LocalNode,
+    router: Router,
+    budget: PayloadBudget | None = None,
+    on_call: Callable[[Handshake], None] = lambda _handshake: None,
 ) -> AsyncIterator[tuple[str, PeerListener]]:
     """Serve a router on a free port. Yields the address and the listener."""
     bound = socket.create_server(("127.0.0.1", 0))
     service = BulkService(local, router, budget=budget)
-    listener = PeerListener([bound], local, router, service.take)
+    listener = PeerListener([bound], local, router, service.take, on_call)
     serving = asyncio.get_running_loop().create_task(listener.run())
     try:
         yield f"127.0.0.1:{bound.getsockname()[1]}", listener

@@ -15,7 +15,7 @@ from objstore.model.limits import KIB, MIB
 from objstore.model.rate_limits import RateLimit, Subject
 from objstore.rpc.router import Router
 from objstore.scheduling.accounts import Accounts
-from objstore.server.client_load import NodeLoad, report_to_main
+from objstore.server.client_load import NodeLoad, report_demands_to_main
 from objstore.tasks import background
 from tests.kit.fakes.router_client import RouterClient
 from tests.kit.fakes.virtual_time import run_in_virtual_time
@@ -42,14 +42,17 @@ class Store:
     def __init__(self):
         self.nodes = [RouterClient(Router(), f"node{number}") for number in range(3)]
         self.processes = [Accounts() for _ in range(9)]
+        self.loops = []
         self.done, self.rejected, self.longest_wait_s = 0, 0, 0
         for number, node in enumerate(self.nodes):
             main, *workers = self.processes[3 * number : 3 * number + 3]
             load, to_main = NodeLoad(main), RouterClient(Router())
             load.serve_peers(node.router, node.address, [n for n in self.nodes if n is not node])
             load.serve_workers(to_main.router, tuple)
+            self.loops.append(partial(main.share_limits, load.report_demands))
             for name, worker in enumerate(workers):
-                report_to_main(Router(), worker, to_main, f"worker {name}")
+                exchange = partial(report_demands_to_main, to_main, f"worker {name}")
+                self.loops.append(partial(worker.share_limits, exchange))
 
     def limit(self, limit, subject=ANN):
         for process in self.processes:
@@ -99,7 +102,7 @@ class Store:
 async def running(limit):
     store = Store()
     store.limit(limit)
-    async with background(*(process.share_limits for process in store.processes)):
+    async with background(*store.loops):
         yield store
 
 

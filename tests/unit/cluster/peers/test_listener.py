@@ -13,7 +13,8 @@ from objstore.cluster.peers.dial import RPC_BYTES_MAX, dial
 from objstore.cluster.peers.handshake import ConnectionKind, preamble
 from objstore.cluster.peers.local_node import HandshakeRejected
 from objstore.model.errors import CorruptRecord, InvariantError, Unavailable
-from tests.kit.fakes.peer_nodes import node, open_door, silent_address
+from tests.kit.fakes.peer_nodes import listening, node, open_door, silent_address
+from tests.kit.fakes.router_client import raw_router
 
 LONG_S = 600.0
 
@@ -26,16 +27,15 @@ def test_node_with_the_cluster_secret_can_connect_and_make_rpc_calls() -> None:
     """Covers the preamble, TLS, handshakes, requests and remote errors."""
 
     async def scenario():
-        async with open_door(node("b", zone="cellar"), {"echo": echo}) as (address, door):
-            called = []
-            door.on_call = called.append
-            async with dial(address, node("a")) as dialed:
-                call = dialed.connection.call
-                assert await call("echo", b"hello", deadline_s=LONG_S) == b"hello"
-                assert (dialed.handshake.node_id, dialed.handshake.zone) == ("b", "cellar")
-                assert [handshake.node_id for handshake in called] == ["a"]
-                with pytest.raises(Unavailable, match="or not yet"):
-                    await call("of the next version", deadline_s=LONG_S)
+        called, router = [], raw_router({"echo": echo}, {})
+        door = listening(node("b", zone="cellar"), router, on_call=called.append)
+        async with door as (address, _), dial(address, node("a")) as dialed:
+            call = dialed.connection.call
+            assert await call("echo", b"hello", deadline_s=LONG_S) == b"hello"
+            assert (dialed.handshake.node_id, dialed.handshake.zone) == ("b", "cellar")
+            assert [handshake.node_id for handshake in called] == ["a"]
+            with pytest.raises(Unavailable, match="or not yet"):
+                await call("of the next version", deadline_s=LONG_S)
 
     asyncio.run(scenario())
 
