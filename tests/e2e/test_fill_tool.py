@@ -21,7 +21,7 @@ def test_a_filled_store_is_served_repaired_and_passes_the_check(tmp_path, drives
 
         store.start_all()
         store.client(0).create_bucket(Bucket="large")
-        wait_until(check, accept=lambda result: result.returncode == 0)
+        wait_until(check, accept=lambda done: done.returncode == 0 and " 0 behind" in done.stdout)
         store.stop(0)
         contents = Contents(ROWS, shard_every=10, offline=directories[2] if drives > 1 else None)
         fill(directories, "large", contents)

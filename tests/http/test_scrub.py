@@ -10,6 +10,7 @@ from random import Random
 
 import anyio
 import pytest
+from structlog.testing import capture_logs
 
 from objstore.integrity.scrub import (
     files,
@@ -158,9 +159,13 @@ def test_the_list_is_bounded_and_a_damaged_page_makes_the_pass_incomplete(store,
         await client.put("key-on-the-page", b"small")
 
     async def unreadable(_web, client):
-        result = await client.run()
+        with capture_logs() as events:
+            result = await client.run()
+        names = [one["event"] for one in events]
+        assert (names.count("scrub_running"), names.count("worker_failed")) == (1, 0)
         assert result["result"] == "incomplete"
         assert "the table objects cannot be read" in result["skipped"][0]
+        assert "some objects of box were not verified" in result["skipped"][1]
         assert {one["bucket"] for one in await client.unrecoverable()} == {"", "box"}
 
     async def miscounted(_web, client):

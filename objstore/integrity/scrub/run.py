@@ -90,6 +90,8 @@ class ScrubPass:
         self._survey: Survey | None = None
         self._surveyed_s = 0.0
         self._stays_offline: set[DriveId] = set()
+        self._known_files: set[DriveId] = set()
+        """The catalog files of the last survey. They outlast it, because the walks make no survey."""
 
     async def run(self) -> None:
         """Return when the pass has ended, or has been paused or cancelled."""
@@ -159,14 +161,14 @@ class ScrubPass:
 
     async def _was_file_replaced(self) -> bool:
         """Return whether all drives are online, and one has a new catalog file. Wait once for each drive that is offline."""
-        known = () if self._survey is None else self._survey.files
         until_s = monotonic() + _REPLACEMENT_S
         while offline := (survey := await self._nodes.survey(self._bucket_id)).missing().keys():
             if monotonic() >= until_s or offline <= self._stays_offline:
                 self._stays_offline.update(offline)
                 return False
             await self._throttle.wait(_REPLACEMENT_POLL_S)
-        return any(drive not in known for drive in survey.files)
+        known, self._known_files = self._known_files, set(survey.files)
+        return not self._known_files <= known
 
     async def _scrub_next_slice(self) -> bool:
         """Return False if no slice is left."""
@@ -242,7 +244,7 @@ class ScrubPass:
     async def _current_survey(self) -> Survey:
         if self._survey is None or monotonic() - self._surveyed_s > _SURVEY_S:
             self._survey = await self._nodes.survey(self._bucket_id)
-            self._surveyed_s = monotonic()
+            self._surveyed_s, self._known_files = monotonic(), set(self._survey.files)
             for drive, reason in self._survey.missing().items():
                 self._replicas.note_unverified(drive, reason)
             if not self._survey.files:
