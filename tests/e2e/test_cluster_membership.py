@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from contextlib import suppress
 
@@ -124,9 +125,11 @@ def test_two_nodes_shrink_to_one_as_status_advises(cluster, pattern):
     cluster.join(1, first)
     write(cluster, 1, pattern)
     cluster.change(1, drain=first)
-    assert f"cluster recover --without {first}" in cluster.cluster_command(1, "status").stdout
+    advice = cluster.cluster_command(1, "status").stdout
+    assert re.search(f"cluster check.*` passes, .*cluster recover --without {first}", advice)
     trial = ChangeRequest(is_trial=True)
     wait_until(lambda: getattr(cluster.call(1, CHANGE, trial), "is_in_place", 0), "the rebalance")
+    wait_until(lambda: cluster.cluster_command(1, "check").returncode == 0, "the catalog's copy")
     cluster.stop(0)
     wait_until(
         lambda: cluster.cluster_command(1, "status").returncode == 1, "the node to be missed"

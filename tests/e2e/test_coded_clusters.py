@@ -224,7 +224,8 @@ def test_a_drain_from_four_nodes_to_three_changes_the_code(folder):
         cluster.operate("drain", cluster.peer_address(3))
         cluster.operate("wait")
         cluster.stop(3)
-        cluster.operate("remove", cluster.peer_address(3))
+        # The command refuses a node until the others have noticed its stop.
+        wait_until(lambda: cluster.ask("remove", cluster.peer_address(3)).returncode == 0)
         cluster.wait_until_whole(CODES[3])
         lose_node(cluster, 0)
         cluster.verify()

@@ -34,8 +34,9 @@ _UNTESTED: Final = (
     "If it shows no etcd problem and keeps waiting, run `objstore-node cluster add {0}`."
 )
 _LAST_PAIR: Final = (
-    "is drained, but the only data node still needs its copy of the catalog. When the rebalance has ended, stop it and run "
-    "`objstore-node cluster recover --without {0}`; `cluster add {0}` undoes the drain."
+    "is drained, but the only data node still needs its copy of the catalog. When the rebalance has ended and "
+    "`objstore-node cluster check` passes, stop it and run `objstore-node cluster recover --without {0}`; "
+    "`cluster add {0}` undoes the drain."
 )
 _PAIR: Final = 2
 
