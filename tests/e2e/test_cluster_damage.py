@@ -13,6 +13,7 @@ from objstore.cli.cluster import backup_source
 from objstore.metadata.nodes import copy_sources
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.trust import ReplicaTrust
+from objstore.metadata.sqlite.file import open_catalog_reader
 from tests.kit.machines.corruptions import catalog_rows, damage_row
 from tests.model.client import ROOT
 from tests.model.store import SHAPES, Store
@@ -53,6 +54,11 @@ def rows_in(directory):
 
 def is_replicated(store, keys):
     return all(sorted(row.name[0] for row in rows_in(one)) == keys for one in store.directories)
+
+
+def is_compacted(directory):
+    with closing(open_catalog_reader(directory / "catalog.sqlite")) as connection:
+        return connection.execute("SELECT max(compacted_index) FROM replicas").get > 0
 
 
 def records(store):
@@ -132,7 +138,8 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
 @pytest.mark.extended
 def test_record_damaged_in_both_sources_of_a_new_file_is_sealed_and_copied(store):
     """The failed image transfer starts a scrub, so redundancy returns without an operator."""
-    for _ in range(150):  # The log is compacted, so a new replica needs an image.
+    # A new replica needs an image only if neither source has the whole log.
+    while not all(map(is_compacted, store.directories[:2])):
         assert s3(store, "PUT", KEYS[1], body=NOISE[:1000]).status == 200
     assert s3(store, "PUT", KEYS[1], body=KEYS[1].encode()).status == 200
     with store.stopped():
