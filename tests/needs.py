@@ -137,7 +137,7 @@ def _why_no_etcd_versions() -> str:
 def _why_no_release() -> str:
     if missing := programs("git", "tar")():
         return missing
-    for commit in ("fadf873", "d37f80e8", "a852f77c", "901fdc7c", "a60ea06e"):
+    for commit in ("fadf873", "d37f80e8", "a852f77c", "901fdc7c", "a60ea06e", "776c96fe"):
         command = ["git", "cat-file", "-e", f"{commit}:objstore"]
         if subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
             return f"the Git history lacks commit {commit}"

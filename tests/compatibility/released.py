@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-RELEASES = ("fadf873", "d37f80e8", "a852f77c", "901fdc7c", "a60ea06e")
+RELEASES = ("fadf873", "d37f80e8", "a852f77c", "901fdc7c", "a60ea06e", "776c96fe")
 """The commits that have a directory in `tests/samples/`, oldest first."""
 SAMPLES = Path(__file__).parents[1] / "samples" / "fadf873"
 CANDIDATE = Path(os.environ.get("OBJSTORE_CANDIDATE") or Path(__file__).parents[2]).resolve()

@@ -29,7 +29,14 @@ from tests.compatibility import discovery
 from tests.compatibility.released import RELEASES, load_sample
 from tests.compatibility.test_formats import RECORDS, short, successors
 
-RELEASED_LEVELS = {"fadf873": 1, "d37f80e8": 2, "a852f77c": 3, "901fdc7c": 4, "a60ea06e": 5}
+RELEASED_LEVELS = {
+    "fadf873": 1,
+    "d37f80e8": 2,
+    "a852f77c": 3,
+    "901fdc7c": 4,
+    "a60ea06e": 5,
+    "776c96fe": 6,
+}
 """The highest level that each release supports."""
 
 SAFE_TO_DROP = {

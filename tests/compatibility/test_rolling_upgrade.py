@@ -31,8 +31,11 @@ VERSIONS = {
     "a852f77c": "0.2.0",
     "901fdc7c": "0.3.0",
     "a60ea06e": "0.4.0",
+    "776c96fe": "0.5.0",
 }
 LAST_OTHER_VERSION = [commit for commit in RELEASES if VERSIONS[commit] != __version__][-1]
+UPGRADED_IN_CI = dict.fromkeys((LAST_OTHER_VERSION, RELEASES[-1]))
+"""These are two releases until the version number is raised for the next one."""
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 LONG_METADATA = {"note": "n" * 1_000}
@@ -334,7 +337,10 @@ def check_release_refuses_to_start(cluster, release):
 @pytest.mark.system(long=True)
 @pytest.mark.parametrize(
     ("commit", "checked_nodes"),
-    [(LAST_OTHER_VERSION, (1,)), *(extended(commit, (0, 1, 2)) for commit in RELEASES)],
+    [
+        *((commit, (1,)) for commit in UPGRADED_IN_CI),
+        *(extended(commit, (0, 1, 2)) for commit in RELEASES),
+    ],
 )
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_nodes, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
@@ -343,7 +349,7 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_node
     rollback. From later releases, they work in the mixed cluster, and a node can return to the release.
 
     `cluster check` of both versions runs after the upgrade of each of the `checked_nodes`. It is slow, so CI runs it in one
-    mixed state of the previous version. `test_feature_gate.py` covers the feature gate in CI.
+    mixed state only. `test_feature_gate.py` covers the feature gate in CI.
     """
     require("etcd")
     require("release")

@@ -98,13 +98,13 @@ def wait_until_settled(cluster, release):
         wait_until(lambda: not cluster.cluster_command(0, "wait", code=release).returncode)
 
 
-def write(directory, names=NAMES, populate=populate):
+def write(directory, names=NAMES, populate=populate, options=OPTIONS):
     """Write one archive for each deployment."""
     release = Path(objstore.__file__).parents[1]
     for name in names:
         with tempfile.TemporaryDirectory(prefix="sample-") as folder:
             with full.deployment(name, Path(folder), full.WRITTEN_AT) as cluster:
-                cluster.start_all(release, OPTIONS)
+                cluster.start_all(release, options)
                 wait_until_settled(cluster, release)
                 expected = populate(cluster, release)
                 wait_until_settled(cluster, release)

@@ -2,11 +2,11 @@
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive a60ea06e objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/a60ea06e
+    release=$(mktemp -d) && git archive 776c96fe objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/776c96fe
 
 Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
-this file are those of a60ea06e.
+this file are those of 776c96fe.
 """
 
 import ast
@@ -24,6 +24,7 @@ import msgspec
 from msgspec import inspect as types
 
 import objstore
+from objstore.drives.minio_notes import Outcome
 from objstore.rpc.method import BulkMethod, Method, SizedMethod
 from tests.compatibility import discovery
 from tests.compatibility.released import dump_sample
@@ -39,9 +40,12 @@ NOT_OUR_FORMATS = (
     "objstore.iam.issuer_keys",
     "objstore.iam.web_identity",
     "objstore.importer.iam_admin",
+    "objstore.importer.bucket_translations",
     "objstore.importer.minio.",
+    "objstore.setup.file",
 )
-"""Modules that decode the formats of etcd, MinIO, Vault and OIDC providers, or messages between processes of one build."""
+"""Modules that decode the formats of etcd, MinIO, Vault and OIDC providers, messages between processes of one build, or the
+setup file, whose sample is in `write_setup_stores.py`."""
 WORKER_ASSIGNMENT = "Assignment"
 """Contains the settings tree. The main process only sends it to workers of the same build."""
 CATALOG_CALLS = (
@@ -66,8 +70,9 @@ def decoded_types():
             if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("decode"):
                 texts = [ast.unparse(word.value) for word in node.keywords if word.arg == "type"]
                 for text in texts:
-                    if text not in {"kind", WORKER_ASSIGNMENT}:
+                    if text not in {"kind", "self._form", WORKER_ASSIGNMENT}:
                         yield eval(text, vars(module))
+    yield Outcome  # Its decoder takes the type from an attribute.
     for method in discovery.rpc_methods():
         if method.name != "worker.assignment":
             yield from get_args(method.__orig_class__)
@@ -134,8 +139,9 @@ def example(info, variant, numbers, enclosing=()):
     if isinstance(info, types.DictType):
         is_recursive = any(info.value_type is outer for outer in enclosing)
         return {} if is_recursive else {of(info.key_type): of(info.value_type)}
+    if isinstance(info, types.IntType):
+        return number if info.le is None else min(number, info.le)
     return {
-        types.IntType: number,
         types.FloatType: number + 0.5,
         types.StrType: f"s{number}",
         types.BytesType: b"b%d" % number,
