@@ -40,6 +40,7 @@ __all__ = [
     "POINT_IN_TIME_RESTORE",
     "RATE_LIMITS",
     "REPLICATION_TRACKING",
+    "ROOT_KEY_ROTATION",
     "SETUP_FILES",
     "SHARED_CHARGES",
     "SNAPSHOTS",
@@ -219,7 +220,11 @@ COMPRESSION: Final = Feature(
 SETUP_FILES: Final = Feature("setup files", 6, ())
 """The control-store items below `setup/`, which the backups of older releases omit."""
 
+ROOT_KEY_ROTATION: Final = Feature("the rotation of root keys", 7, ())
+"""Older releases would ignore the control-store item with the new keys, and accept the revoked ones."""
+
 FEATURES: Final = (
+    ROOT_KEY_ROTATION,
     SETUP_FILES,
     Feature("access keys of OIDC users", 6, ("ServiceAccount.oidc",)),
     COMPRESSION,
