@@ -26,8 +26,8 @@ def check_customer_key_transport(request: S3Request, client: tuple[str, int] | N
         return
     raise invalid_argument(
         "Requests specifying Server Side Encryption with Customer provided keys must be made over "
-        "a secure connection. Use HTTPS. If a proxy terminates TLS, start the server with "
-        "--trusted-proxy.",
+        "a secure connection. Use HTTPS. If a proxy terminates TLS, name it in the server's "
+        "setting trusted_proxies.",
         name=SSE_HEADER,
         value="",
     )

@@ -51,11 +51,12 @@ _LOST_STEP: Final = f"{REPAIR_STEP} {_KEPT}"
 _CLUSTER_LOST_STEP: Final = f"start the nodes that are down. If all are running, {_LOST_STEP}"
 _NEW_CLUSTER: Final = (
     "This is a standalone store with a new ID. To make it a cluster again, create a new cluster secret, and start it with the "
-    "cluster options as the first node of --join. The other nodes start with empty directories."
+    "cluster options as the first node of `serve --join`. The other nodes start with empty directories."
 )
 _BESIDE_ORIGINAL: Final = (
-    "If the original server runs on this machine, add free ports: --address 127.0.0.1:9010 --console-address 127.0.0.1:9011. "
-    "Admin commands for this store, such as `job resume` below, then also need --url http://127.0.0.1:9010."
+    "If the original server runs on this machine, add free ports: "
+    "`serve --address 127.0.0.1:9010 --console-address 127.0.0.1:9011`. "
+    "Admin commands for this store then also need its URL, as in `job resume all --url http://127.0.0.1:9010`."
 )
 _SAME_FILESYSTEM: Final = (
     "Note: this backup is on the store's filesystem, so its shards can be hard links to the store's files. "

@@ -46,6 +46,7 @@ __all__ = [
     "run_command",
     "run_node",
     "serve_command",
+    "setting_options",
 ]
 
 _STARTED_S = time.monotonic()
@@ -246,12 +247,11 @@ def run_node(
     settings: Settings,
     open_with: OpenNode | None = None,
     *,
-    ignore_etags: bool = False,
     targets: Sequence[Target] = (),
 ) -> int:
     """Serve until a signal arrives, and return the exit code. `open_with` replaces the default way to open the node.
 
-    `ignore_etags` and `targets` apply to an in-place import from MinIO.
+    `targets` apply to an in-place import from MinIO.
     """
     if settings.storage.dirs and not machine.is_linux():
         import platform  # noqa: PLC0415 - see the module docstring
@@ -271,7 +271,7 @@ def run_node(
     if any(settings.storage.import_minio or concerns_minio(one) for one in settings.storage.dirs):
         from objstore.cli.swap.start import open_imported  # noqa: PLC0415
 
-        open_here = partial(open_imported, open_here, ignore_etags=ignore_etags, targets=targets)
+        open_here = partial(open_imported, open_here, targets=targets)
     with startup_errors_logged(settings.log):
         if settings.throwaway:
             from objstore.testing.process.throwaway import throwaway_node  # noqa: PLC0415
@@ -374,6 +374,11 @@ def _complete(choices: tuple[str, ...]) -> Callable[[Any, Any, str], list[str]]:
     return lambda _context, _parameter, begun: [c for c in choices if c.startswith(begun)]
 
 
+def setting_options() -> list[click.Option]:
+    """Return a new option for each setting that has one. Its parameter has the name of the setting."""
+    return [_SettingOption(row) for row in setting_rows() if row.flag]
+
+
 def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
     """Make the command `serve`; `serve` gets the directories, the file of settings and the options."""
     directories = click.Argument(
@@ -389,11 +394,10 @@ def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
         metavar="FILE",
         help="Read settings from this TOML file.  [env OBJSTORE_CONFIG]",
     )
-    options = [_SettingOption(row) for row in setting_rows() if row.flag]
     return _ServeCommand(
         "serve",
         callback=serve,
-        params=[directories, config, *options],
+        params=[directories, config, *setting_options()],
         help=_SERVE_HELP,
         short_help="Run the S3 server.",
     )

@@ -184,7 +184,7 @@ def _remedy(entry: api.UnrecoverableObject) -> str:
         return f"A version whose ID has colons is kept only by the restore window, and cannot be deleted. {dismiss}"
     if entry.version_id:
         return (
-            "Upload each object again, from its source or from a backup restored with --as-new, or delete it. "
+            "Upload each object again, from its source or from a backup (`restore --as-new`), or delete it. "
             f"Delete a noncurrent version by its version ID. If object lock denies that, {dismiss}"
         )
     if entry.key:

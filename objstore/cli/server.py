@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from objstore.cli.go_flags import leading_options
-from objstore.cli.main import prepare_start, run_node
+from objstore.cli.main import prepare_start, run_node, setting_options
 from objstore.cli.options import PATH
 from objstore.config.addresses import Address, parse_address
 from objstore.config.minio.certificates import certificate_directory, tls_settings
@@ -22,7 +22,7 @@ from objstore.config.minio.notify import notify_targets
 from objstore.config.minio.openid import openid_settings
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
-from objstore.config.settings import Settings
+from objstore.config.settings import Settings, setting_rows
 from objstore.config.sources import load_settings, with_volumes
 from objstore.config.volumes import concerns_minio
 from objstore.model.startup import StartupError
@@ -45,7 +45,7 @@ MINIO_ROOT_USER and MINIO_ROOT_PASSWORD set the root keys; without them, the fir
 
 Unlike `serve`, this listens on all addresses, allows all origins in buckets without CORS rules, ignores canned ACLs, and creates
 a bucket for each empty directory in a volume. OBJSTORE_* variables take precedence over MINIO_* variables. The startup banner
-lists the variables that were ignored.
+lists the variables that were ignored. The options of `serve` work here too, except for its settings file: use OBJSTORE_CONFIG.
 
 With OBJSTORE_IMPORT_MINIO=true, the first start on the volumes of a standalone MinIO imports its data, and leaves its files
 unchanged. `objstore-node review-minio DIR` is its dry run, and `objstore-node cleanup-minio DIR` removes those files later.
@@ -101,7 +101,10 @@ class _Command(click.Command):
 @click.option("--json", is_flag=True, help="Log in JSON.")
 @click.option("--anonymous", is_flag=True, help="No effect: logs never contain secrets.")
 @click.option("--compat", is_flag=True, hidden=True, help="No effect.")
-@click.option("--no-compat", is_flag=True, hidden=True, help="MinIO's ETags are not MD5 digests.")
+@click.option("--no-compat", is_flag=True, hidden=True, help="The same as --ignore-etags.")
+@click.option(
+    "--ignore-etags", is_flag=True, help="Import objects whose ETags are not their MD5 digests."
+)
 @click.option("--idle-timeout", metavar="DURATION", help="Close idle connections after this time.")
 @click.option("--read-header-timeout", metavar="DURATION", help="Time limit for request headers.")
 @click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
@@ -112,12 +115,20 @@ def server(volumes: tuple[str, ...], **options: Any) -> int:
     translation = translate(volumes, options | {"is_server": True}, os.environ)
     prepare_start(translation.settings, "server")
     open_node = partial(open_translated, translation, clock=SystemClock())
-    return run_node(
-        translation.settings,
-        open_node,
-        ignore_etags=options["no_compat"],
-        targets=translation.targets,
-    )
+    return run_node(translation.settings, open_node, targets=translation.targets)
+
+
+def _add_serve_options(command: click.Command) -> None:
+    """Accept the options of `serve`, which the server's messages name. Where MinIO has the same flag, that one applies."""
+    taken = {flag for one in command.params for flag in one.opts}
+    for option in setting_options():
+        option.opts = [flag for flag in option.opts if flag not in taken]
+        option.hidden = True
+        if option.opts:
+            command.params.append(option)
+
+
+_add_serve_options(server)
 
 
 def translate(
@@ -178,7 +189,7 @@ def _translate(
     if (parsed.is_https or variables.wants_https()) and given.listen.tls_cert is None:
         raise StartupError(
             "the volume URLs or MINIO_SCHEME ask for https, but there is no certificate",
-            next_step="put public.crt and private.key into the directory of --certs-dir",
+            next_step="put public.crt and private.key into the directory of `server --certs-dir`, by default ~/.minio/certs",
         )
     dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
     settings = load(defaults=defaults | cluster)
@@ -187,7 +198,7 @@ def _translate(
     if variables.wants_cluster() and not settings.cluster.join:
         raise StartupError(
             "MINIO_DISTRIBUTED_MODE_ENABLED asks for a cluster, but no volume URLs name its nodes",
-            next_step="replace MINIO_DISTRIBUTED_NODES with volume URLs, such as "
+            next_step="name the nodes in volume URLs, such as "
             "MINIO_VOLUMES='http://minio{1...4}/bitnami/minio/data'",
         )
     derived = None if given.cluster.cluster_secret_file else cluster.get("cluster_secret_file")
@@ -215,18 +226,19 @@ def _with_parity(
     return replace(settings, storage=storage), notices
 
 
-def _flags(options: Mapping[str, Any]) -> dict[str, str]:
-    flags = {
-        "address": options.get("address"),
-        "console_address": options.get("console_address"),
+def _flags(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the options that were given, by the names of their settings."""
+    given = {row.name: options.get(row.name) for row in setting_rows()}
+    flags = {name: value for name, value in given.items() if value}
+    translated = {
         "idle_timeout_s": options.get("idle_timeout"),
         "head_timeout_s": options.get("read_header_timeout"),
         "drain_deadline_s": options.get("shutdown_timeout"),
         "log_level": options.get("quiet") and "warning",
         "log_format": options.get("json") and "json",
-        "strip_leading_slashes": options.get("strip_leading_slashes") and "true",
+        "import_minio_ignore_etags": options.get("ignore_etags") or options.get("no_compat"),
     }
-    return {name: value for name, value in flags.items() if value}
+    return flags | {name: value for name, value in translated.items() if value}
 
 
 def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[str, Any]]:

@@ -44,7 +44,7 @@ def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, 
     if goal != "auto":
         effect = (
             f"A new cluster gets initial_data_tolerance={goal}. "
-            "An existing one keeps its scheme until you run `objstore-node tolerance --survive GOAL`, and `--drives 2`."
+            "An existing one keeps its scheme until you run `objstore-node tolerance --survive GOAL`, and `tolerance --drives 2`."
         )
     if parity <= survived:
         return goal, f"Parity        {name} is met. {effect}"

@@ -31,7 +31,7 @@ def require_known_host(request: Request) -> None:
         raise ConsoleError(
             421,
             "WrongHost",
-            "With --dev, open the console at localhost or an IP address.",
+            "With `serve --dev`, open the console at localhost or an IP address.",
         ) from None
 
 

@@ -92,7 +92,7 @@ def open_journal(path: Path, subject: str) -> Iterator[Journal]:
     except apsw.Error as error:
         raise StartupError(
             f"the journal {path} cannot be used: {error}",
-            next_step="check the free space, or name a new file with --journal; nothing will be copied twice",
+            next_step="check the free space, or move the journal away to begin a new one",
         ) from error
 
 
@@ -111,7 +111,7 @@ class Journal:
         if tables and ("claims" not in tables or self.note("import") != f"{_FORMAT} {subject}"):
             raise StartupError(
                 "the journal belongs to another source, destination or program",
-                next_step="name another file with --journal",
+                next_step="move the journal away, or name another file with `import --journal FILE`",
             )
         self._run(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; BEGIN EXCLUSIVE; COMMIT"

@@ -28,7 +28,7 @@ VERIFIED: Final = ":verified"
 """A pseudo-header with which a source says that it verifies the body itself. No server can send this name."""
 DAMAGED: Final = (
     "its data does not match its ETag, and no parity can repair it; add any missing drive, or restore it from a backup. "
-    "If MinIO ran with --no-compat, or a plain file was edited, use --ignore-etags"
+    "If a plain file was edited, or MinIO ran in its no-compat mode, use --ignore-etags"
 )
 
 Difference = Literal[

@@ -77,7 +77,8 @@ async def run_import(
                 chosen = await choose_credentials(source, options.source, report, clock)
                 source = source if chosen is options.source else await connect(chosen)
         except OutboundError as error:
-            raise StartupError(str(error), next_step="check SOURCE, --to and their keys") from error
+            step = "" if options.is_in_place else "check SOURCE, --to and their keys"
+            raise StartupError(str(error), next_step=step) from error
         path = options.journal_path
         if options.is_read_only and not path.exists():
             path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "journal.db"

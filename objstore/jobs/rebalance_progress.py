@@ -78,15 +78,19 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
     """Explain why the unfinished rebalance to a ring makes no progress. Return an empty string if nothing blocks it. Pure."""
     if not throttle:
-        return "the rebalance is paused. Resume it with `objstore-node cluster resume`, or set a `job throttle` above 0."
+        return (
+            "the rebalance is paused. Resume it with `objstore-node job throttle 50`, "
+            "or on the peer port of a cluster with `objstore-node cluster resume`."
+        )
     if progress is None or progress.ring_version != ring_version or not progress.waiting:
         return ""
     if progress.lost == progress.waiting:
         return loss_advice(progress)
     return space_advice(progress) or (
         f"the rebalance cannot move {counted(progress.waiting, 'object or part', 'objects or parts')}: "
-        f"{progress.cause or 'a drive is offline'}. Start the offline node, free space on its drives, or "
-        "`objstore-node cluster remove` it. The rebalance retries automatically."
+        f"{progress.cause or 'a drive is offline'}. Bring the offline drive or node back, or free space on it. "
+        "Give up a lost drive with `objstore-node drive retire`, and a lost node with `objstore-node cluster remove`. "
+        "The rebalance retries automatically."
     )
 
 

@@ -303,7 +303,11 @@ def _problem(option: Option, value: str) -> str:
         return f"must be an integer from 1 to {option.maximum}"
     if option.name == "ca":
         is_pem = "-----BEGIN CERTIFICATE-----" in value
-        return "" if is_pem else "must contain PEM certificates; use `--option-file ca=FILE`"
+        return (
+            ""
+            if is_pem
+            else "must contain PEM certificates; use `target add --option-file ca=FILE`"
+        )
     if option.name in {"subject", "topic"} and re.search(r"[ *>#+]", value):
         return "must not contain spaces or wildcards"
     return "" if value.isprintable() else "must not contain control characters"

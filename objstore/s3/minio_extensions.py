@@ -104,7 +104,7 @@ EXTENSIONS: Final = (
         "forced deletion",
         Place.HEADER,
         ("x-minio-force-delete",),
-        "Nothing was deleted. Delete each version instead, for example with mc rm --recursive --versions --force.",
+        "Nothing was deleted. Delete each version instead, for example with `mc rm --recursive --versions --force`.",
         _deletes_objects,
         (BucketNotEmpty,),
     ),

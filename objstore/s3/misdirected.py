@@ -130,7 +130,7 @@ def explained(
     if not request.is_host_open or not _may_be_misread(error, request, operation):
         return error
     text = error.message or error_code(error).message
-    hint = f"If {request.host} begins with a bucket name, configure the rest as the server's domain: serve --domain NAME."
+    hint = f"If {request.host} begins with a bucket name, configure the rest as the server's domain: `serve --domain NAME`."
     return type(error)(f"{text} {hint}", **error.detail)
 
 
@@ -168,4 +168,4 @@ def missing_bucket(request: S3Request, names: HostNames) -> NoSuchBucket:
 
 
 def _as_server(request: S3Request) -> str:
-    return f"If {request.host} is the server's own host name, configure it without the port: serve --domain NAME."
+    return f"If {request.host} is the server's own host name, configure it without the port: `serve --domain NAME`."

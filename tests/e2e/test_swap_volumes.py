@@ -328,3 +328,27 @@ def test_the_refusal_of_a_full_volume_leads_to_an_import(way, site, small_volume
     with site.server(volume):
         assert site.request("GET", "box/log", headers={"range": "bytes=-10"}).body == content[-10:]
     assert site.run("check", volume) == 0
+
+
+@pytest.mark.parametrize("command", ["server", "serve"])
+def test_the_advised_option_imports_an_edited_file(site, volume, command):
+    (volume / "box/key").write_bytes(b"an edit")
+    start = [command, volume, "--address", f"127.0.0.1:{free_port()}", "--console-address="]
+    assert site.run(*start) == 2
+    (option,) = set(re.findall(r"--[a-z-]+", site.said))
+    with site.server(volume, option, command=command) as code:
+        assert code is None, site.said
+        assert site.request("GET", "box/key").body == b"an edit"
+
+
+def test_server_takes_the_option_of_serve_that_its_message_advises(site, tmp_path):
+    """Both commands share their messages, which name the options of `serve`."""
+    del site.environment["OBJSTORE_IMPORT_MINIO"]
+    site.environment["OBJSTORE_BUCKET_DIRECTORIES"] = "false"
+    (tmp_path / "new/box").mkdir(parents=True)
+    with site.server(tmp_path / "new") as code:
+        assert code == 2
+    (option,) = re.findall(r"add (--[a-z-]+)", site.said)
+    with site.server(tmp_path / "new", option) as code:
+        assert code is None, site.said
+        site.request("PUT", "box/key", body=b"content")

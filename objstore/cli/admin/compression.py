@@ -216,7 +216,8 @@ def _job_line(found: api.BucketCompression) -> str:
         shared = counted(job.shared, "object or part", "objects or parts")
         line += f" It skipped {shared} whose files a bucket without compression shares."
     if job.skipped:
-        line += f" It skipped {counted(job.skipped, 'encrypted version')} (SSE-C, or not set with --encrypted)."
+        skipped = counted(job.skipped, "encrypted version")
+        line += f" It skipped {skipped} (SSE-C, or not included by `compression set --encrypted`)."
     return line + f" {counted(job.failed, 'version')} failed, last {job.last_failure}" * bool(
         job.failed
     )

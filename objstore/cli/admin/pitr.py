@@ -34,7 +34,10 @@ _NEXT_STEPS: Final = {
 }
 """By a phrase of the server's error, which names no flag or command."""
 _OLD_SERVER: Final = "This server's release cannot list deleted keys. Upgrade it, or pass an upgraded node with --url."
-_ONLY_PREFIXES: Final = "Until all nodes are upgraded, a restore changes every key that starts with its --prefix. Try --dry-run."
+_ONLY_PREFIXES: Final = (
+    "Until all nodes are upgraded, a restore changes every key that starts with its prefix. "
+    "`pitr restore --dry-run` shows those keys."
+)
 _FLAGS: Final = {
     "--dry-run": "Make every check and report the changes, without making them.",
     "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
@@ -293,13 +296,16 @@ def _notes(run: api.Restore) -> Iterator[str]:
     if run.error:
         yield with_store(run.error)
     codes = {failure.code for failure in run.failures}
+    command = "snapshot restore" if run.snapshot else "pitr restore"
     if "WouldDestroyData" in codes:
+        # A restore to a snapshot needs no window that reaches back, and has no such option.
+        repeat = "the restore" if run.snapshot else "it as `pitr restore --allow-incomplete`"
         yield (
-            f"To keep what the restore replaces, run `{suggest('pitr window', run.bucket, '7d')}` and repeat it with "
-            "--allow-incomplete. To destroy it, add --allow-data-loss."
+            f"To keep what the restore replaces, run `{suggest('pitr window', run.bucket, '7d')}` and repeat {repeat}. "
+            f"To destroy it, repeat it as `{command} --allow-data-loss`."
         )
     if "DeletionWithheld" in codes:
-        yield "Resolve the other failures and repeat the restore, or add --delete-after-failures."
+        yield f"Resolve the other failures and repeat the restore, or repeat it as `{command} --delete-after-failures`."
     if run.customer_encrypted:
         yield f"SSE-C: {counted(run.customer_encrypted, 'object')} can be read only with the earlier key."
     if not run.exact:
@@ -318,11 +324,11 @@ def _undo_lines(run: api.Restore) -> Iterator[str]:
         yield f"  {suggest('snapshot restore', run.bucket, undo, **scope)}"
     elif (run.restored or run.deleted) and not run.snapshot:
         same = f" the same {name}" if run.prefix else ""
-        option = "" if run.exact else " with --allow-incomplete"
+        option = "" if run.exact else " with `pitr restore --allow-incomplete`"
         yield f"To undo it, restore{same} to {run.started}{option}"
         yield f"  {suggest('pitr restore', run.bucket, at=run.started, **scope, allow_incomplete=not run.exact)}"
         if run.allow_data_loss and not run.exact:
-            yield "That cannot bring back content which --allow-data-loss has destroyed."
+            yield "That cannot bring back content which `pitr restore --allow-data-loss` has destroyed."
 
 
 def _window_lines(found: api.RestoreWindowStatus) -> Iterator[str]:

@@ -130,8 +130,15 @@ def secret(*, is_json: bool) -> None:
     "--url", metavar="URL", help="S3 endpoint of any node, to use instead of its peer port."
 )
 @click.option("--profile", metavar="NAME", help="Use the keys of this AWS profile on the S3 port.")
+@click.option(
+    "--data",
+    multiple=True,
+    type=PATH,
+    metavar="DIR",
+    help="Use the root keys in this data directory on the S3 port (repeatable).",
+)
 @_on_node("objstore-node cluster status cannot reach a node:")
-def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: str | None) -> int:
+def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: object) -> int:
     from objstore.cli.cluster.status import ask_for_status, print_status, status_on_s3_port  # noqa: PLC0415
 
     if any(endpoint.values()):

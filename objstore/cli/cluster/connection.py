@@ -68,7 +68,7 @@ def dial_node(
         raise StartupError(
             "no node is configured: both peer_address and cluster_secret_file are required",
             next_step="pass the server's settings file with --config, or use --peer-address and --cluster-secret-file. "
-            "`cluster status` also works with --url",
+            "`cluster status --url URL` needs neither",
         )
     try:
         return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))

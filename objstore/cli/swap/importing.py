@@ -67,7 +67,7 @@ class _Source:
 
 
 async def import_volumes(
-    settings: Settings, readiness: Readiness, targets: Sequence[Target], *, ignore_etags: bool
+    settings: Settings, readiness: Readiness, targets: Sequence[Target]
 ) -> None:
     """Start or resume the import, and record its end. Raises `StartupError`."""
     volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
@@ -84,7 +84,7 @@ async def import_volumes(
         buckets=buckets, fingerprints=found, stamp=before, installation=source.installation.id
     )
     readiness.step = "importing from MinIO"
-    while cause := await _attempt(settings, readiness, source, record, ignore_etags=ignore_etags):
+    while cause := await _attempt(settings, readiness, source, record):
         _log.warning("minio_import_restarted", cause=cause)
         await asyncio.to_thread(discard, settings.storage.dirs)
 
@@ -156,8 +156,6 @@ async def _attempt(
     readiness: Readiness,
     source: _Source,
     record: ImportRecord,
-    *,
-    ignore_etags: bool,
 ) -> str:
     """Finish the import, or return why the store of an earlier attempt must be discarded."""
     drives, directories = source.drives, settings.storage.dirs
@@ -172,6 +170,7 @@ async def _attempt(
         await node.control.put(STRIP_SLASHES_KEY, b"")
         await CompressionPolicy(node.control).set_default(source.settings.compression())
         volumes, accepts = [*map(str, drives.paths)], settings.storage.import_minio_accept_failures
+        ignore_etags = settings.storage.import_minio_ignore_etags
         job = ImportJob(volumes, drives.secrets, endpoint, str(report), ignore_etags, accepts)
         hashes = chain.from_iterable(content_hashes(one, record.buckets) for one in drives.paths)
         steps: list[Coroutine[None, None, Any]] = [_run(job, readiness), total(hashes)]

@@ -63,5 +63,5 @@ def require_space(settings: Settings, needed: int) -> None:
         raise StartupError(
             *causes,
             next_step=f"enlarge the volumes, or mount a second, empty volume at {places_text}, or make that a symbolic link to "
-            "an empty directory with enough space, and start again. For text and logs, MINIO_COMPRESSION_ENABLE=on can be enough",
+            "an empty directory with enough space, and start again. For text and logs, OBJSTORE_COMPRESSION=on can be enough",
         )

@@ -49,7 +49,6 @@ async def open_imported(
     settings: Settings,
     readiness: Readiness,
     *,
-    ignore_etags: bool,
     targets: Sequence[Target] = (),
 ) -> AsyncIterator[Node]:
     """Open the node once its import has finished. Raises `StartupError`."""
@@ -59,7 +58,7 @@ async def open_imported(
         if state in (State.MINIO, State.IMPORTING):
             from objstore.cli.swap.importing import import_volumes  # noqa: PLC0415 - only this start needs it
 
-            await import_volumes(settings, readiness, targets, ignore_etags=ignore_etags)
+            await import_volumes(settings, readiness, targets)
     except (OSError, ObjstoreError) as error:
         cause = f"the import from MinIO cannot be checked or finished: {error}"
         raise StartupError(cause, next_step="check the drives, and start again") from error

@@ -36,7 +36,7 @@ ETCD_CUT_OFF: Final = (
 ETCD_FULL: Final = "etcd is full (NOSPACE alarm), so buckets, users and keys cannot be changed: {}"
 FULL_REMEDY_EXTERNAL: Final = (
     "free space with `etcdctl compact` and `etcdctl defrag`, "
-    "or raise its --quota-backend-bytes, then run `etcdctl alarm disarm`"
+    "or raise `etcd --quota-backend-bytes`, then run `etcdctl alarm disarm`"
 )
 FULL_REMEDY_MANAGED: Final = (
     "the nodes free space and clear the alarm within seconds. "

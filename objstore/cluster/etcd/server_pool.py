@@ -167,7 +167,7 @@ class ServerPool:
             response = await connection.exchange(_VERSION_PATH, b"", {}, "GET")
         except ConnectionError as error:
             raise ConnectionAbortedError(
-                f"{error}; this may be a gRPC-only port: use one of etcd's --listen-client-http-urls"
+                f"{error}; this may be a gRPC-only port: use a URL from `etcd --listen-client-http-urls`"
             ) from error
         version = _decoded(response, VersionReply, url).etcdserver
         check_server_version(version, endpoint=url)

@@ -76,6 +76,13 @@ class StorageSettings:
         flag="",
         danger="What has failed is missing from the store, and no later start imports it.",
     )
+    import_minio_ignore_etags: bool = per_node(
+        Kind.FLAG,
+        "Let the import of `import_minio` copy objects whose ETags are not their MD5 digests, such as edited plain files.",
+        default=False,
+        flag="--ignore-etags",
+        danger="A damaged plain file is imported as it is.",
+    )
     compression: str = per_node(
         Kind.CHOICE,
         "Compress new objects in buckets that have no setting of their own. With `stored`, `objstore-node compression set "

@@ -36,7 +36,10 @@ _RECORD: Final = re.compile(
 _ENABLED: Final = ("", "on", "enabled")
 _BY_HAND: Final = "create it at the destination"
 _EXTERNAL: Final = {
-    "MINIO_ETCD_ENDPOINTS": "MinIO kept them in etcd; export them from the running MinIO, and use --iam",
+    "MINIO_ETCD_ENDPOINTS": (
+        "MinIO kept them in etcd; export them from the running MinIO, "
+        "and pass that file to `objstore-node import --iam FILE`"
+    ),
     **dict.fromkeys(
         ("MINIO_POLICY_PLUGIN_URL", "MINIO_POLICY_OPA_URL"),
         "a policy plugin, not their policies, decided their access; create them at the destination",

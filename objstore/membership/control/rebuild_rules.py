@@ -233,7 +233,7 @@ def judge(
         )
     if len(clusters) > 1:
         raise InvalidArgument(
-            f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
+            f"the nodes belong to several clusters, {_listed(clusters)}: correct their setting `join`"
         )
 
 

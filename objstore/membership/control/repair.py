@@ -37,7 +37,7 @@ _CURRENT_S: Final = 8.0
 _LOGGED_MAX: Final = 200
 _CONFLICT_NOTICE: Final = (
     "etcd was rolled back, and changes from before and after the rollback conflict ({count} in total): "
-    "`objstore-node cluster resolve` lists them, and its --keep option resolves them"
+    "`objstore-node cluster resolve` lists them, and `cluster resolve --keep` resolves them"
 )
 _REPAIRED_NOTICE: Final = (
     "etcd was rolled back to an older state, and this node has written the lost changes back; "

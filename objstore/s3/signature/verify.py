@@ -60,7 +60,7 @@ _HARMLESS: Final = re.compile(
 """Headers that have no effect, that only add a check, or that are verified in another way."""
 _PROXY_ADVICE: Final = (
     "The request came through a proxy: configure it to forward the Host header unchanged (nginx: proxy_set_header Host "
-    "$http_host), or set the URL that clients use: serve --public-url URL."
+    "$http_host), or set the URL that clients use: `serve --public-url URL`."
 )
 
 

@@ -21,7 +21,10 @@ from objstore.server.http.listener import AsgiApp, Listener
 
 __all__ = ["ConsolePort"]
 
-_ELSEWHERE: Final = "choose another address with --console-address HOST:PORT, or disable the console with --console-address ''"
+_ELSEWHERE: Final = (
+    "choose another address with --console-address HOST:PORT. "
+    "To disable the console, omit that option and set OBJSTORE_CONSOLE_ADDRESS=''"
+)
 _log = structlog.get_logger("objstore.console")
 
 

@@ -153,7 +153,7 @@ def require_threads(directories: int) -> None:
     except RuntimeError as error:
         raise StartupError(
             f"this process may start only {len(started)} threads, and needs {needed} for its directories",
-            next_step="raise the process limit (docker --pids-limit, TasksMax=, ulimit -u)",
+            next_step="raise the process limit (`docker run --pids-limit`, TasksMax=, ulimit -u)",
         ) from error
     finally:
         is_over.set()

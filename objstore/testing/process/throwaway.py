@@ -38,7 +38,7 @@ def throwaway_node(settings: Settings, open_node: OpenNode) -> tuple[Settings, O
     except OSError as error:
         raise StartupError(
             f"the temporary data directory cannot be created: {error}",
-            next_step="set TMPDIR to a writable directory; in a read-only container, add --tmpfs /tmp",
+            next_step="set TMPDIR to a writable directory; in a read-only container, use `docker run --tmpfs /tmp`",
         ) from error
     atexit.register(scratch.close)
     stop_syncing()

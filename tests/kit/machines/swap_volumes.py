@@ -80,15 +80,21 @@ class Site:
         return done.returncode
 
     @contextmanager
-    def server(self, *volumes: Path, **variables: str) -> Iterator[int | None]:
+    def server(
+        self, *arguments: Path | str, command: str = "server", **variables: str
+    ) -> Iterator[int | None]:
         """Yield None if the server is up, or else its exit code. It is killed after the block."""
         log, address = self.home / "log", f"127.0.0.1:{free_port()}"
         log.write_text("")
-        words = ["server", *volumes, "--address", address]
+        words = [command, *arguments, "--address", address]
+        last_line = " Online, "
+        if command == "serve":
+            words.append("--console-address=")
+            last_line = "Durability "
         process = fork_program(words, self.environment | variables, log, tuned=TINY)
         try:
             wait_until(
-                lambda: process.poll() is not None or " Online, " in log.read_text(),
+                lambda: process.poll() is not None or last_line in log.read_text(),
                 log.read_text,
                 every_s=0.01,
             )

@@ -56,7 +56,7 @@ def start(volume, **values):
 
     async def run():
         opener, settings = partial(open_node, clock=SystemClock()), settings_of(volume, **values)
-        async with open_imported(opener, settings, Readiness(), ignore_etags=False) as node:
+        async with open_imported(opener, settings, Readiness()) as node:
             return "\n".join(node.notices)
 
     return asyncio.run(run())
