@@ -68,6 +68,8 @@ class Cluster:
         self.on_event: dict[str, Callable[[Host], object]] = {}
         self.acknowledged: dict[str, _Change] = {}
         self._chance, self._numbers, self._started_s = chance, count(), self.loop.now_s
+        self.head = Entry(0, {})
+        """The entry that etcd has committed last."""
         self._etcd_clusters: list[int] = []
         secret = folder / "secret"
         secret.touch(0o600)
@@ -211,6 +213,7 @@ class Cluster:
                         self.violate(f"lost change: {host} serves without the change of {key}")
 
     def _check_commit(self, entry: Entry) -> None:
+        self.head = entry
         if entry.events and _CLUSTER_KEY in entry.items:
             if entry.cluster not in self._etcd_clusters:
                 self._etcd_clusters.append(entry.cluster)
