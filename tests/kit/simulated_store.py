@@ -197,6 +197,7 @@ class SimulatedStore:
             event.wanted,
             self.replica,
             has_caught_up=lambda replica: self._has_caught_up(partition, replica),
+            offline=event.offline,
             demoted=event.demoted,
         )
         may_change = self._committed[partition].membership == log.membership

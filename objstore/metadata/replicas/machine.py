@@ -490,6 +490,7 @@ class ReplicaMachine:
             self.replica,
             has_caught_up=lambda peer: log.known_durable(peer) >= log.commit_index,
             gone=event.gone,
+            offline=event.offline,
             demoted=event.demoted,
         )
         if change is not None and keeps_quorum(log.membership, change, event.offline):

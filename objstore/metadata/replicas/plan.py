@@ -22,13 +22,14 @@ __all__ = [
 VOTERS_MIN: Final = 3
 
 
-def next_change(
+def next_change(  # noqa: PLR0913 - the target, and what is known about the replicas
     membership: Membership,
     wanted: Sequence[ReplicaId],
     leader: ReplicaId,
     *,
     has_caught_up: Callable[[ReplicaId], bool],
     gone: Collection[ReplicaId] = (),
+    offline: Collection[ReplicaId] = (),
     demoted: Collection[ReplicaId] = (),
 ) -> MembershipChange | None:
     """Return the next membership change toward the target voters in `wanted`, or None if no change is needed or possible yet.
@@ -37,6 +38,7 @@ def next_change(
     unwanted learner is removed first, because nothing depends on it. So is an unwanted voter in `gone` (permanently lost),
     because it raises the quorum but cannot vote. The leader is never removed; it must transfer leadership first.
 
+    Unwanted voters in `offline` are removed before the other unwanted ones, because the quorum may need those until then.
     The voters in `demoted` become learners before anything else changes.
     """
     for voter in membership.voters:
@@ -54,7 +56,8 @@ def next_change(
         if replica not in membership.members:
             return MembershipChange(ChangeKind.ADD_LEARNER, replica)
     if unwanted and not membership.learners:
-        return MembershipChange(ChangeKind.REMOVE, unwanted[0])
+        first = next((voter for voter in unwanted if voter in offline), unwanted[0])
+        return MembershipChange(ChangeKind.REMOVE, first)
     return None
 
 

@@ -226,8 +226,10 @@ class CatalogNodeModel:
         contents, has_changed = self._machine.contents, False
         for partition, leader in self.led().items():
             members, wanted = contents.partitions[partition], self._wanted()[partition]
-            change = next_change(members, wanted, leader, has_caught_up=contents.is_online)
             offline = [one for one in (*wanted, *members.members) if not contents.is_online(one)]
+            change = next_change(
+                members, wanted, leader, has_caught_up=contents.is_online, offline=offline
+            )
             if change is not None and keeps_quorum(members, change, offline):
                 contents.set_members(partition, change.applied_to(members) or members)
                 has_changed = True

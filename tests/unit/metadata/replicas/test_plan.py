@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from objstore.consensus import Membership
 from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders
-from objstore.metadata.replicas.plan import choose_leader, next_change
+from objstore.metadata.replicas.plan import choose_leader, keeps_quorum, next_change
 
 NAMES = ("a", "b", "c", "d", "e")
 
@@ -40,6 +40,19 @@ def test_stepwise_membership_changes_reach_the_target_replicas_without_dropping_
 def test_voter_is_not_removed_while_a_learner_catches_up():
     membership = Membership(("a", "b", "c"), ("d",))
     assert next_change(membership, ("a", "b", "d"), "a", has_caught_up=lambda _peer: False) is None
+
+
+@pytest.mark.parametrize("offline", [("b", "c"), ("c", "d"), ("d", "e")])
+@pytest.mark.parametrize("wanted", [("a",), ("a", "f")])
+def test_five_voters_shrink_to_their_target_while_two_of_them_are_offline(offline, wanted):
+    """One of three nodes was lost with two replicas. Removing online voters first would cost the quorum."""
+    membership = Membership(NAMES)
+    while change := next_change(
+        membership, wanted, "a", has_caught_up=lambda _peer: True, offline=offline
+    ):
+        assert keeps_quorum(membership, change, offline)
+        membership = change.applied_to(membership)
+    assert membership.voters == wanted
 
 
 def test_unresponsive_leader_is_chosen_again_only_if_no_other_voter_is_usable():
