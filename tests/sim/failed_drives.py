@@ -59,5 +59,4 @@ class FailedDrives(Scenario):
 
 
 if __name__ == "__main__":
-    simulation.Scenario = FailedDrives
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(FailedDrives))

@@ -37,5 +37,4 @@ class GivenUpVolumes(Scenario):
 
 
 if __name__ == "__main__":
-    simulation.Scenario = GivenUpVolumes
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(GivenUpVolumes))

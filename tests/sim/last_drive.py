@@ -56,5 +56,4 @@ class LastDrive(Scenario):
 
 
 if __name__ == "__main__":
-    simulation.Scenario = LastDrive
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(LastDrive))

@@ -57,5 +57,4 @@ class TemporaryMirror(Scenario):
 
 
 if __name__ == "__main__":
-    simulation.Scenario = TemporaryMirror
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(TemporaryMirror))

@@ -59,5 +59,4 @@ class WrongVolumes(Scenario):
 
 
 if __name__ == "__main__":
-    simulation.Scenario = WrongVolumes
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(WrongVolumes))

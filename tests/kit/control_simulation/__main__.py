@@ -16,10 +16,12 @@ import random
 import sys
 import tempfile
 import traceback
+from collections.abc import Callable
 from pathlib import Path
+from typing import Protocol
 
 from tests.kit.control_simulation.caches import install_caches
-from tests.kit.control_simulation.cluster import Violation
+from tests.kit.control_simulation.cluster import Cluster, Violation
 from tests.kit.control_simulation.etcd import EtcdModel
 from tests.kit.control_simulation.loop import SimulatedLoop
 from tests.kit.control_simulation.mutants import MUTANTS, mutate
@@ -31,12 +33,25 @@ from tests.needs import TMPFS
 _BATCH = 40
 
 
+class Playable(Protocol):
+    """A scenario of one seed."""
+
+    @property
+    def cluster(self) -> Cluster: ...
+
+    async def play(self) -> None:
+        """Raises `Violation`."""
+
+
+MakeScenario = Callable[[Path, EtcdModel, random.Random], Playable]
+
+
 def play(seams: Seams, seed: int, folder: str, options: argparse.Namespace) -> bool:
     loop, chance, failure = SimulatedLoop(), random.Random(seed), ""
     etcd = EtcdModel(Network(loop, chance), chance, healthy_after_s=chance.choice([0, 0, 0, 5]))
     seams.install(etcd, chance)
     tempfile.tempdir = folder
-    scenario, started_s = Scenario(Path(folder), etcd, chance), loop.now_s
+    scenario, started_s = options.make_scenario(Path(folder), etcd, chance), loop.now_s
     try:
         loop.run(scenario.play())
     except Violation as violation:
@@ -71,7 +86,7 @@ def play_batch(seams: Seams, seeds: range, options: argparse.Namespace) -> bool:
     return has_failed
 
 
-def main() -> int:
+def main(make_scenario: MakeScenario = Scenario) -> int:
     if (
         os.environ.get("PYTHONHASHSEED") != "0"
     ):  # The order of a set of strings must be the same in every run.
@@ -89,6 +104,7 @@ def main() -> int:
         "--keep-going", action="store_true", help="list all seeds that fail, without traces"
     )
     parser.add_argument("--no-caches", action="store_true", help="repeat every query")
+    parser.set_defaults(make_scenario=make_scenario)
     options = parser.parse_args()
     if options.mutant:
         mutate(options.mutant)

@@ -13,5 +13,4 @@ from tests.kit.control_simulation.life.seams import install_models
 
 if __name__ == "__main__":
     install_models()
-    simulation.Scenario = LifeScenario
-    sys.exit(simulation.main())
+    sys.exit(simulation.main(LifeScenario))

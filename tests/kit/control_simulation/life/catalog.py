@@ -155,12 +155,13 @@ class CatalogNodeModel:
         self._machine = MACHINE.get()
         self.stores: list[Any] = []
         self.map = _PartitionMapModel(control, node_id, peers)
-        self.host: Any = self
+        host: Any = self
+        self.host = host
         self.coordination = SimpleNamespace(wake=bool, driver=self)
         self.catalog = SimpleNamespace(repairs=lambda **_: asyncio.sleep(0, []))
         self.transport = SimpleNamespace(leader_commits={})
         self.availability = SimpleNamespace(problem=str, notice=str)
-        self.replication_status = _StatusBoardModel(self.map, self.host, peers)
+        self.replication_status = _StatusBoardModel(self.map, host, peers)
 
     def add(self, store: _ReplicaStoreModel) -> None:
         self.stores.append(store)

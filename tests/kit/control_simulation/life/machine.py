@@ -145,5 +145,5 @@ class Machine(Host):
 
 async def _no_buckets() -> AsyncIterator[None]:
     """The size of the buckets only affects the estimate of a move's duration."""
-    for bucket in ():
+    for bucket in list[None]():
         yield bucket

@@ -105,8 +105,8 @@ class LifeScenario:
         for machine in self._data_nodes:
             machine.start()
         await self._settle()
-        machine, node = next(iter(store.running().items()))
-        await store.spawn(machine, node.store.put(BUCKET_KEY, b""))
+        host, node = next(iter(store.running().items()))
+        await store.spawn(host, node.store.put(BUCKET_KEY, b""))
         rebalancer = self._data_nodes[0].rebalancer
         assert rebalancer is not None
         rebalancer.upload_objects()
@@ -199,7 +199,7 @@ class LifeScenario:
             return "no node runs"
         machine = self._chance.choice([*running])
         client = RouterClient(running[machine].peers.router)
-        call = store.spawn(machine, CHANGE.call(client, request))
+        call: asyncio.Task[Outlook] = store.spawn(machine, CHANGE.call(client, request))
         while not call.done():
             await asyncio.wait([call], timeout=_POLL_S)
             if not call.done() and store.running().get(machine) is not running[machine]:
