@@ -16,14 +16,13 @@ import click
 
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH, json_option, peer_options
+from objstore.cli.options import DIRECTORY, VOLUME, WatchedDirectory, json_option, peer_options
 from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
-from objstore.config.volumes import concerns_minio, store_directories, volume_of
+from objstore.config.volumes import concerns_minio, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
-from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.integrity.backup.folder import Backup
@@ -150,13 +149,13 @@ class _Line:
     "dirs",
     metavar="[DIR]...",
     nargs=-1,
-    type=PATH,
+    type=VOLUME,
 )
 @click.option(
     "--to",
     metavar="FOLDER",
     required=True,
-    type=PATH,
+    type=DIRECTORY,
     help="Directory in which to create the backup, preferably on another disk.",
 )
 @click.option(
@@ -169,7 +168,7 @@ class _Line:
 @click.option(
     "--trial-restore",
     metavar="DIR",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    type=WatchedDirectory(exists=True, file_okay=False, path_type=Path),
     help="Restore the new backup into a temporary folder in DIR, and delete that again. If this finds a problem, the exit code "
     "is 1 and --keep removes nothing.",
 )
@@ -201,7 +200,7 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
-    from objstore.cli.hung_directories import surveyed_directories  # noqa: PLC0415 - see the module docstring
+    from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
 
     if dirs and (config or any(given.values())):
         raise click.UsageError(
@@ -211,10 +210,12 @@ def backup(  # noqa: PLR0913 - one for each option
     try:
         if not dirs and not any(given.values()):
             dirs = _standalone_directories(config)
-        dirs = dirs and surveyed_directories(dirs)
-        filesystems = _filesystems(responding(dirs))  # now, because a drive may hang after the copy
-        save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
-        made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
+        with reach_directories(dirs, tolerates_hung=True) as dirs:
+            filesystems = _filesystems(dirs)  # now, because a drive may hang after the copy
+            save = (
+                partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
+            )
+            made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
         if trial_restore:
             made = _after_trial(made, trial_restore, keep or 0)
     except StartupError as error:
@@ -348,14 +349,14 @@ def _save_cluster(
 
 
 @click.command(help=_RESTORE_HELP, short_help="Restore a store from a backup.")
-@click.argument("folder", metavar="BACKUP", type=PATH)
+@click.argument("folder", metavar="BACKUP", type=DIRECTORY)
 @click.option(
     "--to",
     "dirs",
     metavar="DIR",
     required=True,
     multiple=True,
-    type=PATH,
+    type=VOLUME,
     help="Target directory (repeatable).",
 )
 @click.option(
@@ -365,11 +366,13 @@ def _save_cluster(
 )
 @json_option
 def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool) -> int:
+    from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - see the module docstring
 
-    line, dirs = _Line("restored"), store_directories(dirs)
+    line = _Line("restored")
     try:
-        made = restore_backup(folder, dirs, as_new=as_new, progress=line.show)
+        with reach_directories(dirs) as dirs:  # noqa: PLR1704 - the volumes must not be used
+            made = restore_backup(folder, dirs, as_new=as_new, progress=line.show)
     except StartupError as error:
         return print_startup_error(error, "The restore failed:")
     finally:

@@ -16,7 +16,9 @@ import click
 
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import (
+    DIRECTORY,
     Parsed,
+    RespondingPath,
     duration,
     expand_ranges,
     hidden_flag,
@@ -37,8 +39,8 @@ from objstore.server.process.allocator import keep_freed_memory
 
 __all__ = ["import_"]
 
-_FILE: Final = click.Path(dir_okay=False, path_type=Path)
-_EXISTING: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+_FILE: Final = RespondingPath(dir_okay=False, path_type=Path)
+_EXISTING: Final = RespondingPath(exists=True, dir_okay=False, path_type=Path)
 _LOG_EVERY_TICKS: Final = 10
 _FLAGS: Final = {
     "--dry-run": "Count what would be copied, and list known obstacles. Change nothing.",
@@ -165,6 +167,7 @@ def import_(
       objstore-node import ./files --to http://new:9000/files
     """  # noqa: D301 - what click reads
     try:
+        _watch_directories((source, *more))
         options = _options((source, *more), to, given)
         display = _Display(options)
         results = display.report = Report(report, include, display.show)
@@ -250,6 +253,12 @@ def _check_flags(given: dict[str, Any]) -> None:
         raise click.UsageError("--watch cannot be combined with --dry-run")
     if given["force_configuration"] and given["no_configuration"]:
         raise click.UsageError("--force-configuration cannot be combined with --no-configuration")
+
+
+def _watch_directories(sources: tuple[str, ...]) -> None:
+    """A source can also be a URL, so click cannot apply the type `DIRECTORY` itself."""
+    for directory in expand_ranges(text for text in sources if text and "://" not in text):
+        DIRECTORY.convert(directory, None, click.get_current_context())
 
 
 def _drives(sources: tuple[str, ...], to: Location, given: dict[str, Any]) -> MinioDrives | None:

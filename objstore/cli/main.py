@@ -21,7 +21,15 @@ import click
 from objstore import __version__, machine
 from objstore.cli.errors import print_startup_error
 from objstore.cli.go_flags import leading_options
-from objstore.cli.options import PATH, config_option, duration, hidden_flag, json_option
+from objstore.cli.options import (
+    PATH,
+    VOLUME,
+    RespondingPath,
+    config_option,
+    duration,
+    hidden_flag,
+    json_option,
+)
 from objstore.cli.output import echo_response, json_result
 from objstore.config.quantities import format_duration
 from objstore.config.setting_table import Kind, SettingRow
@@ -341,7 +349,7 @@ class _SettingOption(click.Option):
             return
         super().__init__(
             names,
-            type=click.Path(readable=False) if row.kind is Kind.PATH else str,
+            type=RespondingPath(readable=False) if row.kind is Kind.PATH else str,
             metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
             multiple=row.kind is Kind.TEXTS,
             default=None,
@@ -385,7 +393,7 @@ def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
         ["dirs"],
         metavar="DIR...",
         nargs=-1,
-        type=PATH,
+        type=VOLUME,
         required=False,
     )
     config = click.Option(
@@ -444,15 +452,16 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_js
 
 
 @click.command("check", help=_CHECK_HELP, short_help="Verify the integrity of a store.")
-@click.argument("dirs", metavar="DIR...", nargs=-1, required=True, type=PATH)
+@click.argument("dirs", metavar="DIR...", nargs=-1, required=True, type=VOLUME)
 @json_option
 def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
     from objstore.cli.cluster.check import print_check  # noqa: PLC0415 - see the module docstring
-    from objstore.cli.hung_directories import surveyed_directories  # noqa: PLC0415 - see the module docstring
+    from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
-        result = check_store(surveyed_directories(dirs))
+        with reach_directories(dirs, tolerates_hung=True) as directories:
+            result = check_store(directories)
     except StartupError as error:
         return print_startup_error(error, "objstore-node check cannot open the store:")
     return print_check(result, is_json=is_json)

@@ -12,7 +12,7 @@ import click
 
 from objstore import __version__
 from objstore.cli.main import Commands, cli
-from objstore.cli.options import PATH, json_option
+from objstore.cli.options import DIRECTORY, json_option
 from objstore.cli.output import echo_response
 
 __all__ = ["install_minio", "minio"]
@@ -64,7 +64,7 @@ def minio() -> None:
 @click.command(
     help=_INSTALL_HELP, short_help="Put a `minio` command that runs objstore on the PATH."
 )
-@click.argument("directory", metavar="[DIR]", type=PATH, required=False)
+@click.argument("directory", metavar="[DIR]", type=DIRECTORY, required=False)
 @json_option
 def install_minio(directory: Path | None, *, is_json: bool) -> None:
     program = Path(sys.argv[0]).absolute()

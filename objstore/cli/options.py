@@ -13,10 +13,15 @@ import click
 
 from objstore.config.minio.volumes import expand
 from objstore.config.quantities import format_duration, parse_duration
+from objstore.survey import HANGS, reachable
 
 __all__ = [
+    "DIRECTORY",
     "PATH",
+    "VOLUME",
     "Parsed",
+    "RespondingPath",
+    "WatchedDirectory",
     "command_group",
     "config_option",
     "duration",
@@ -32,13 +37,37 @@ __all__ = [
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
-class _UncheckedPath(click.Path):
+class RespondingPath(click.Path):
+    """The type of every path on the command line, except `VOLUME`. It rejects a path on a hung mount instead of blocking."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not reachable([Path(value)], needs_one=True):
+            self.fail(f"{value} does not respond: {HANGS}. Repair its drive or mount.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+class WatchedDirectory(RespondingPath):
+    """A directory that a command needs until it ends. If the directory stops responding, the command ends with an error."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from objstore.cli.directories import watching  # noqa: PLC0415 - keeps `--help` fast
+
+        path = super().convert(value, param, ctx)
+        if ctx is not None:
+            ctx.with_resource(watching([Path(value)]))
+        return path
+
+
+class _Volume(click.Path):
     def convert(self, value: Any, *_: Any, **__: Any) -> Path:
         return Path(value)  # click would call `stat`, which blocks on a hung drive.
 
 
-PATH: Final = _UncheckedPath(path_type=Path, readable=False)
-"""Not checked by click: the code that opens a path gives better errors."""
+PATH: Final = RespondingPath(path_type=Path, readable=False)
+"""It need not exist or be readable: the code that opens a path gives better errors than click."""
+DIRECTORY: Final = WatchedDirectory(path_type=Path, readable=False)
+VOLUME: Final = _Volume(path_type=Path, readable=False)
+"""A volume of a store, which may hang. Pass it to `reach_directories` or `load_settings`, and use only their result."""
 json_option: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 config_option: Final = click.option(
     "--config", type=PATH, metavar="FILE", help="The server's settings file.  [env OBJSTORE_CONFIG]"
@@ -111,7 +140,7 @@ peer_options: Final = option_group(
     click.option("--peer-address", metavar="HOST:PORT", help="Peer address of any running node."),
     click.option(
         "--cluster-secret-file",
-        type=click.Path(readable=False),
+        type=RespondingPath(readable=False),
         metavar="PATH",
         help="File that contains the cluster secret.",
     ),

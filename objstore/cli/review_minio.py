@@ -9,10 +9,11 @@ from typing import Final
 
 import click
 
+from objstore.cli.directories import reach_directories
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH, expand_ranges, json_option
+from objstore.cli.options import VOLUME, expand_ranges, json_option
 from objstore.cli.output import echo_response
-from objstore.config.volumes import store_directories, volume_of
+from objstore.config.volumes import volume_of
 from objstore.model.startup import StartupError
 
 __all__ = ["review_minio"]
@@ -33,7 +34,7 @@ Examples:
 
 
 @click.command(help=_HELP, short_help="List what differs after an in-place import from MinIO.")
-@click.argument("volumes", metavar="DIR...", nargs=-1, required=True, type=PATH)
+@click.argument("volumes", metavar="DIR...", nargs=-1, required=True, type=VOLUME)
 @click.option(
     "--acknowledge", is_flag=True, help="Accept the listed findings of a finished import."
 )
@@ -42,10 +43,9 @@ def review_minio(volumes: tuple[Path, ...], *, acknowledge: bool, is_json: bool)
     import asyncio  # noqa: PLC0415 - keeps `--help` fast
 
     try:
-        directories = store_directories(
-            [*dict.fromkeys(expand_ranges(volumes))], imports_minio=True
-        )
-        found, known, obstacles = asyncio.run(_review(directories, acknowledge=acknowledge))
+        named = [*dict.fromkeys(expand_ranges(volumes))]
+        with reach_directories(named, imports_minio=True) as directories:
+            found, known, obstacles = asyncio.run(_review(directories, acknowledge=acknowledge))
     except StartupError as error:
         return print_startup_error(error, "The volumes cannot be reviewed:")
     except OSError as error:

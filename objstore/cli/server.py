@@ -24,7 +24,7 @@ from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
 from objstore.config.settings import Settings, setting_rows
 from objstore.config.sources import load_settings, with_volumes
-from objstore.config.volumes import concerns_minio
+from objstore.config.volumes import await_volumes, concerns_minio
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
 from objstore.survey import responding
@@ -191,7 +191,9 @@ def _translate(
             "the volume URLs or MINIO_SCHEME ask for https, but there is no certificate",
             next_step="put public.crt and private.key into the directory of `server --certs-dir`, by default ~/.minio/certs",
         )
-    dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
+    dirs, cluster = (
+        _place(parsed, listen, is_server=is_server) if parsed.nodes else (parsed.local, {})
+    )
     settings = load(defaults=defaults | cluster)
     if dirs:
         settings = with_volumes(settings, dirs, is_server=is_server)
@@ -241,7 +243,9 @@ def _flags(options: Mapping[str, Any]) -> dict[str, Any]:
     return flags | {name: value for name, value in translated.items() if value}
 
 
-def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[str, Any]]:
+def _place(
+    volumes: Volumes, listen: Address, *, is_server: bool
+) -> tuple[tuple[Path, ...], dict[str, Any]]:
     """Return this node's directories, and the cluster settings if the URLs name several nodes."""
     from objstore.config.minio.cluster import find_local_node  # noqa: PLC0415 - for clusters only
     from objstore.membership.local.drives import secret_file  # noqa: PLC0415
@@ -253,10 +257,12 @@ def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[st
     dirs, peers = volumes.nodes[local], peer_addresses(list(volumes.nodes))
     if len(peers) == 1:
         return dirs, {}
+    if is_server:
+        await_volumes(dirs, needed=1)
     return dirs, {
         "peer_address": str(peers[local]),
         "join": tuple(map(str, peers.values())),
-        "cluster_secret_file": secret_file(dirs, str(peers[local])),
+        "cluster_secret_file": secret_file(responding(dirs), str(peers[local])),
     }
 
 

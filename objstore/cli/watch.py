@@ -16,6 +16,7 @@ import click
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
+from objstore.cli.options import RespondingPath
 from objstore.cli.output import echo, echo_json, echo_row, format_size
 
 __all__ = ["watch"]
@@ -47,7 +48,7 @@ _TRANSIENT_CODES: Final = frozenset(
 @click.option("--token", default="", help="Continue after this token of the admin API.")
 @click.option(
     "--token-file",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=RespondingPath(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="Continue after the token in this file, and save the new one after printing changes.",
 )

@@ -24,9 +24,8 @@ from objstore.config.quantities import parse_duration, parse_size
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import Secret, Settings, UserSettings, build_settings, setting_rows
 from objstore.config.text import decode, name_odd_character, plain, unquoted
-from objstore.config.volumes import store_directories
+from objstore.config.volumes import await_volumes, store_directories
 from objstore.model.startup import StartupError
-from objstore.survey import survey
 
 __all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 
@@ -82,7 +81,7 @@ def load_settings(
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     settings = build_settings(values)
-    if "dirs" in only:  # The caller surveys them first, because one may hang.
+    if "dirs" in only:  # The caller passes them to `reach_directories`.
         return settings
     return with_volumes(settings, settings.storage.dirs, is_server=is_server)
 
@@ -95,7 +94,8 @@ def with_volumes(
         if settings.storage.drive_sleep:
             timeouts.allow_spin_up()
         is_pair = len(volumes) == 2
-        survey(volumes, needed=1 if settings.cluster.join or is_pair else len(volumes) // 2 + 1)
+        needed = 1 if settings.cluster.join or is_pair else len(volumes) // 2 + 1
+        await_volumes(volumes, needed=needed)
     imports_minio = settings.storage.import_minio and not settings.cluster.join
     dirs = store_directories(volumes, imports_minio=imports_minio)
     return replace(settings, storage=replace(settings.storage, dirs=dirs))

@@ -7,21 +7,25 @@ MinIO ignores and no bucket name can collide with.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+from time import sleep
 from typing import Final
 
 from objstore.model.startup import StartupError
-from objstore.survey import hangs, responding
+from objstore.survey import HANGS, guarded, hangs, reachable, responding, survey
 
 __all__ = [
     "MINIO_NAME",
     "REMOVING_NAME",
     "SET_ASIDE_NAME",
     "STORE_NAME",
+    "await_volumes",
     "concerns_minio",
     "has_minio_data",
     "has_store",
+    "hung_error",
     "store_directories",
     "volume_of",
 ]
@@ -31,13 +35,41 @@ REMOVING_NAME: Final = f"{MINIO_NAME}.removing"
 STORE_NAME: Final = ".objstore.sys"
 SET_ASIDE_NAME: Final = ".objstore.old"
 """What an operator calls a store to import again."""
+_POLL_S: Final = 0.1
 
 
 def store_directories(volumes: Sequence[Path], *, imports_minio: bool = False) -> tuple[Path, ...]:
     """Return the data directory of each volume. A blank volume follows the others, so that a missing mount keeps its path.
 
-    Raises `StartupError` if a volume has two stores.
+    Every start and every command gets its data directories from here. A volume that does not respond gives a `guarded` path, on
+    which file operations fail instead of blocking. Raises `StartupError` if a volume has two stores.
     """
+    reachable(volumes, needs_one=True)
+    return tuple(map(guarded, _locate_stores(volumes, imports_minio=imports_minio)))
+
+
+def await_volumes(volumes: Sequence[Path], *, needed: int) -> None:
+    """Find the volumes that a starting server must do without. Block until `needed` of them respond to lookups."""
+    survey(volumes, needed=needed)
+    if not volumes or len(reachable(volumes)) >= needed:
+        return
+    for volume in filter(hangs, volumes):  # The log is not open yet.
+        sys.stderr.write(
+            f"Waiting for {volume}, which does not respond. Too few other drives work.\n"
+        )
+    while len(responding(volumes)) < needed:
+        sleep(_POLL_S)
+
+
+def hung_error(directories: Iterable[Path]) -> StartupError:
+    """Return the error of a command that cannot do without these hung directories."""
+    return StartupError(
+        *(f"{volume_of(directory)} does not respond: {HANGS}" for directory in directories),
+        next_step="repair its drive or mount, and run the command again",
+    )
+
+
+def _locate_stores(volumes: Sequence[Path], *, imports_minio: bool) -> tuple[Path, ...]:
     is_nested = any(os.path.lexists(volume / STORE_NAME) for volume in responding(volumes))
     if not (is_nested or (imports_minio and any(map(has_minio_data, volumes)))):
         return tuple(volumes)

@@ -73,7 +73,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
-from objstore.survey import attempt, hangs
+from objstore.survey import attempt, guarded, hangs
 from objstore.tasks import Changes, shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
@@ -129,7 +129,7 @@ class DataDirectories:
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
         self.listed = [
-            DataDirectory(Path(planned.path), is_shared=settings.is_shared)
+            DataDirectory(guarded(Path(planned.path)), is_shared=settings.is_shared)
             for planned in plan.places
         ]
         self.drives: dict[DriveId, Drive] = {}

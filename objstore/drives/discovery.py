@@ -31,6 +31,7 @@ from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
+from objstore.drives.mounts import read_mounts
 from objstore.drives.newer_files import newer_file
 from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
 from objstore.free_space import space_of
@@ -45,7 +46,7 @@ from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
-from objstore.survey import HANGS, attempt, responding
+from objstore.survey import HANGS, attempt, reachable, responding
 
 __all__ = [
     "ControlCopy",
@@ -361,13 +362,20 @@ def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[
     Map each one to a pair: the ID of its object store, and the paths of all data directories of that store.
     """
     named = {directory.absolute() for directory in directories}
-    found = {}
-    for parent in {directory.parent for directory in named}:
+    siblings: list[Path] = []
+    for parent in {directory.parent for directory in responding(named)}:
         with suppress(OSError):
-            for path in islice(parent.iterdir(), NEIGHBOURS_MAX):
-                if path not in named and _exists(path / IDENTITY_NAME):
-                    found[path] = _claims(path)
-    return found
+            siblings += (at for at in islice(parent.iterdir(), NEIGHBOURS_MAX) if at not in named)
+    # Only a mount point or a link can lead to another filesystem, which may hang although the parent responds.
+    points = read_mounts()
+    real = {parent: Path(os.path.realpath(parent)) for parent in {at.parent for at in siblings}}
+    elsewhere = [
+        at
+        for at in siblings
+        if real[at.parent] / at.name in points or os.path.islink(at)  # noqa: PTH114 - never raises
+    ]
+    reachable(elsewhere)
+    return {at: _claims(at) for at in responding(siblings) if _exists(at / IDENTITY_NAME)}
 
 
 def _claims(directory: Path) -> tuple[str, frozenset[str]]:

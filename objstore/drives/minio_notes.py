@@ -15,6 +15,7 @@ from objstore.config.volumes import has_store
 from objstore.model.startup import StartupError
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.publish import replace_file
+from objstore.survey import responding
 
 __all__ = ["ACKNOWLEDGED", "OUTCOME", "SETTINGS", "Outcome"]
 
@@ -38,7 +39,7 @@ class _Note(Generic[_T]):
     def read(self, directories: Sequence[Path]) -> _T:
         """Return the newest valid copy, or an empty value if there is no copy. Raises `StartupError` if all are invalid."""
         copies, causes = [], []
-        for path in (one / self.name for one in directories if os.access(one / self.name, os.F_OK)):
+        for path in self._copies(directories):
             try:
                 value = msgspec.json.decode(decode(path.read_bytes()), type=self._form)
                 copies.append((path.stat().st_mtime_ns, value))
@@ -59,17 +60,22 @@ class _Note(Generic[_T]):
 
     def back_up(self, directories: Sequence[Path], targets: Iterable[Path]) -> None:
         """Give all targets the copy that counts, because a backup keeps no modification times. Raises like `read` and `write`."""
-        if any(os.access(one / self.name, os.F_OK) for one in directories):
+        if self._copies(directories):
             content = _encoded(self.read(directories))
             for target in targets:
                 replace_file(target / self.name, content)
 
     def repair(self, directories: Sequence[Path]) -> None:
         """Copy the file to replaced drives."""
+        directories = responding(directories)
         missing = [one for one in directories if not os.access(one / self.name, os.F_OK)]
         if 0 < len(missing) < len(directories):
             with suppress(OSError, StartupError):
                 self.write(missing, self.read(directories))
+
+    def _copies(self, directories: Sequence[Path]) -> list[Path]:
+        paths = (directory / self.name for directory in responding(directories))
+        return [path for path in paths if os.access(path, os.F_OK)]
 
 
 def _encoded(value: object) -> bytes:

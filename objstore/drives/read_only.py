@@ -34,6 +34,7 @@ class _NoView(StartupError):
 @contextmanager
 def read_only(directories: Sequence[Path]) -> Iterator[None]:
     """Keep this process from changing or locking a stopped store. Raises `StartupError`."""
+    directories = responding(directories)
     with ExitStack() as stack:
         folders = [at for directory in directories for at in (directory, directory / FOLDER)]
         stack.callback(_STAMPS.clear)
@@ -62,7 +63,7 @@ def require_unchanged() -> None:
 
 def read_files(directories: Sequence[Path], work: Callable[[], T]) -> T:
     """Run `work`, which can also read beside a server. It calls `require_unchanged`, and is repeated if a server has started."""
-    with suppress(_NoView), read_only(responding(directories)):
+    with suppress(_NoView), read_only(directories):
         return work()
     return work()
 

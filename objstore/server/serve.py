@@ -43,7 +43,7 @@ from objstore.drives.file_limit import fit_connections, raise_file_limit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness, health_app
+from objstore.observability.health import NodeState, Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
 from objstore.scheduling.memory import BUDGET
 from objstore.server.banner import banner, ready_event
@@ -160,7 +160,7 @@ async def _serve(
     seen = see_files(pair)
     tls = load_tls(listen.tls_cert, listen.tls_key) if listen.tls_cert and listen.tls_key else None
     settings, sockets, console = _bind_ports(settings)
-    readiness, metrics = Readiness(), Metrics(labels_workers=count.is_explicit)
+    readiness, metrics = _new_readiness(count), Metrics(labels_workers=count.is_explicit)
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
     gate = StartupGate(
         pages,
@@ -174,8 +174,6 @@ async def _serve(
     reload = partial(_reload, reloads, supervisor)
     SUPERVISOR.set(readiness.tasks)
     optional = console.sweep, supervisor.keep_told  # They return if they are not configured.
-    if count.is_explicit and count.processes > 1:
-        readiness.add_check("workers", lambda: "starting")
 
     async def finish_start(node: ServedNode) -> None:
         notices = [
@@ -196,6 +194,7 @@ async def _serve(
                     node = await stack.enter_async_context(open_node(settings, readiness))
                 signals.has_started()
                 gate.open(node.app)
+                readiness.remove_check("requests")
                 listener.hand_over(node.app)
                 if settings.cluster.join:
                     listener.use_clock(node.clock)
@@ -216,6 +215,20 @@ async def _serve(
             await listener.drain(0.0)  # Waiting requests must not be logged after the error.
             raise
     return EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
+
+
+def _new_readiness(count: ProcessCount) -> Readiness:
+    """Return the readiness of a server. The start removes each of these checks when its step is done."""
+    readiness = Readiness()
+
+    def held_requests() -> str:
+        """The node reports that it is ready when it has opened. The gate holds requests until the rest of the start is done."""
+        return "held until the start has finished" if readiness.state is NodeState.READY else ""
+
+    readiness.add_check("requests", held_requests)
+    if count.is_explicit and count.processes > 1:
+        readiness.add_check("workers", lambda: "starting")
+    return readiness
 
 
 async def _start_workers(node: ServedNode, listener: Listener, *, is_explicit: bool) -> None:

@@ -23,6 +23,7 @@ from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
 from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
+from objstore.cli.directories import reach_directories
 from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.cli.output import suggest
@@ -32,6 +33,7 @@ from objstore.config.root_keys import ROOT_KEYS_FILE, RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
+from objstore.config.volumes import has_store, hung_error
 from objstore.drives.file_owners import require_readable
 from objstore.drives.labels import of_main_store
 from objstore.drives.read_only import is_in_use, require_unchanged
@@ -44,7 +46,8 @@ from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
 from objstore.server.request_path import Mode
-from objstore.storage.layout import IDENTITY_NAME, read_identity
+from objstore.storage.layout import read_identity
+from objstore.survey import hangs, reachable, responding
 from objstore.tasks import background
 
 __all__ = ["AdminClient", "administration", "signed_headers"]
@@ -93,6 +96,8 @@ async def administration(
     flags = {"dirs": tuple(dirs)} if dirs else {}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
     dirs = settings.storage.dirs if dirs else ()
+    if url is None and not _is_store(settings):
+        _require_responding(settings)  # Nothing else shows which store is meant.
     own = of_main_store(settings.storage.dirs)
     keys = None if profile is not None else stored_root_keys(settings.access, own)
     if keys is None and profile is None:
@@ -120,9 +125,19 @@ async def administration(
             yield client
             return
     _require_store(settings)
+    _require_free(settings, served_at)
+    with reach_directories(settings.storage.dirs, tolerates_hung=True) as directories:
+        stopped = replace(settings, storage=replace(settings.storage, dirs=directories))
+        async with _open_stopped(stopped, keys, is_reading=is_reading) as client:
+            yield client
+
+
+@asynccontextmanager
+async def _open_stopped(
+    settings: Settings, keys: RootKeys, *, is_reading: bool
+) -> AsyncIterator[AdminClient]:
     if is_reading:
         require_readable(settings.storage.dirs)
-    _require_free(settings, served_at)
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
     mode = Mode.OFFLINE_READ if is_reading else Mode.OFFLINE_WRITE
@@ -178,14 +193,16 @@ async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
         Path(one["directory"].removeprefix(one.get("node", "")).lstrip())
         for one in server["drives"]
     ]
-    own = [path for path, store in _stores_in(paths).items() if store in stores.values()]
+    if any(given.absolute() in paths for given in stores):
+        return False
+    own = [path for path, store in _stores_in(reachable(paths)).items() if store in stores.values()]
     return bool(own) and not any(one.samefile(given) for one in own for given in stores)
 
 
 def _stores_in(dirs: Sequence[Path]) -> dict[Path, str]:
     """Return the ID of the store in each readable directory. A failed drive must not hide the others."""
     stores = {}
-    for directory in dirs:
+    for directory in responding(dirs):
         with suppress(DriveUnavailable, OSError):
             if found := read_identity(directory):
                 stores[directory] = found.cluster_id
@@ -222,6 +239,7 @@ def _no_root_keys(settings: Settings) -> StartupError:
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
         step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
     else:
+        _require_responding(settings)
         shown = ", ".join(map(str, settings.storage.dirs))
         where = "root credentials not found" + (shown and f", and there is no store in {shown}")
         step = (
@@ -232,12 +250,19 @@ def _no_root_keys(settings: Settings) -> StartupError:
 
 
 def _is_store(settings: Settings) -> bool:
-    return any(os.access(directory / IDENTITY_NAME, os.F_OK) for directory in settings.storage.dirs)
+    return any(map(has_store, settings.storage.dirs))
+
+
+def _require_responding(settings: Settings) -> None:
+    """Fail instead of reporting that something is missing which may be in a hung directory."""
+    if hung := [*filter(hangs, settings.storage.dirs)]:
+        raise hung_error(hung)
 
 
 def _require_store(settings: Settings) -> None:
     """Fail instead of creating a store in a mistyped directory."""
     if not _is_store(settings):
+        _require_responding(settings)
         require_readable(settings.storage.dirs)
         shown = ", ".join(map(str, settings.storage.dirs))
         raise StartupError(

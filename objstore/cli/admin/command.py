@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 import click
 
 from objstore.cli.errors import RequestError, print_startup_error
-from objstore.cli.options import PATH, config_option, json_option, with_examples
+from objstore.cli.options import VOLUME, config_option, json_option, with_examples
 from objstore.cli.output import echo, with_store
 from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
 from objstore.model.startup import StartupError
@@ -66,7 +66,7 @@ def admin_command(
         decorated = click.option(
             "--data",
             multiple=True,
-            type=PATH,
+            type=VOLUME,
             metavar="DIR",
             help="Data directory of the store (repeatable).  [default: from the settings]",
         )(decorated)

@@ -17,7 +17,7 @@ from objstore.cli.admin.pitr import change_lines
 from objstore.cli.admin.warehouse_files import SettingsFile, filled
 from objstore.cli.admin.warehouse_keys import warehouse_user, warn_of_derived_keys, working_keys
 from objstore.cli.errors import RequestError
-from objstore.cli.options import command_group, duration, hidden_alias
+from objstore.cli.options import RespondingPath, command_group, duration, hidden_alias
 from objstore.cli.output import echo, echo_response, restrict_output_file, suggest, with_store
 
 __all__ = ["warehouse"]
@@ -75,7 +75,7 @@ warehouse: Final = command_group(
 @_client_option
 @click.option(
     "--output",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=RespondingPath(dir_okay=False, path_type=Path),
     metavar="FILE",
     help="Save the settings of --client in a file that only you can read. Keys in it that work are kept, and so are "
     "PyIceberg's other catalogs.",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from objstore.cli.bench.units import parse_list
-from objstore.cli.options import Parsed, duration, hidden_flag
+from objstore.cli.options import Parsed, RespondingPath, WatchedDirectory, duration, hidden_flag
 from objstore.cli.output import show_progress
 from objstore.config.quantities import parse_size
 from objstore.model.startup import StartupError
@@ -175,13 +175,13 @@ _OPTIONS: Final = (
     ),
     click.Option(
         ["--data"],
-        type=click.Path(path_type=Path, exists=True, file_okay=False),
+        type=WatchedDirectory(path_type=Path, exists=True, file_okay=False),
         metavar="DIR",
         help="Parent directory for the temporary server's data.  [default: the system's temporary directory]",
     ),
     click.Option(
         ["--ca-file"],
-        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        type=RespondingPath(path_type=Path, exists=True, dir_okay=False),
         envvar="AWS_CA_BUNDLE",
         show_envvar=True,
         metavar="FILE",

@@ -14,6 +14,7 @@ import click
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import print_failure, print_startup_error
 from objstore.cli.options import (
+    DIRECTORY,
     PATH,
     command_group,
     duration,
@@ -367,7 +368,7 @@ def save(target: _Node, *, file: Path, is_json: bool) -> int:
 )
 @json_option
 @click.argument("file", type=PATH)
-@click.argument("directory", metavar="DIR", type=PATH)
+@click.argument("directory", metavar="DIR", type=DIRECTORY)
 @yes_option
 def load(*, file: Path, directory: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast

@@ -9,10 +9,10 @@ from typing import Final
 import click
 
 from objstore.cli.confirmation import confirm, yes_option
+from objstore.cli.directories import reach_directories
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import PATH, expand_ranges, json_option
+from objstore.cli.options import VOLUME, expand_ranges, json_option
 from objstore.cli.output import echo_response, format_size
-from objstore.config.volumes import store_directories
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -32,7 +32,7 @@ Examples:
 
 
 @click.command(help=_HELP, short_help="Remove MinIO's files after an in-place import.")
-@click.argument("volumes", metavar="DIR...", nargs=-1, required=True, type=PATH)
+@click.argument("volumes", metavar="DIR...", nargs=-1, required=True, type=VOLUME)
 @click.option("--dry-run", is_flag=True, help="Run all checks and count the files. Remove nothing.")
 @yes_option
 @json_option
@@ -40,8 +40,9 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
     from objstore.cli.swap.removal import Cleanup  # noqa: PLC0415 - `--help` does not need the storage layer
 
     try:
-        with ExitStack() as locks:
-            cleanup = Cleanup(store_directories([*dict.fromkeys(expand_ranges(volumes))]), locks)
+        named = [*dict.fromkeys(expand_ranges(volumes))]
+        with reach_directories(named) as directories, ExitStack() as locks:
+            cleanup = Cleanup(directories, locks)
             files, size = cleanup.count()
             notes = [f"Not acknowledged: {text}." for text in cleanup.findings]
             if cleanup.is_due and not dry_run:
@@ -50,13 +51,13 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
                 )
                 confirm(" ".join([*notes, question]))
                 cleanup.run()
+            kept = [] if dry_run else cleanup.kept()
     except StartupError as error:
         return print_startup_error(error, "Nothing was removed:")
     except OSError as error:
         raise click.ClickException(
             f"{error}. Remove the cause, and run the command again to resume."
         ) from error
-    kept = [] if dry_run else cleanup.kept()
     lines = [*notes, f"{'Would remove' if dry_run else 'Removed'} {_amount(files, size)}."]
     lines += [
         f"Kept {folder}, which is a link, or has files that objstore does not serve."

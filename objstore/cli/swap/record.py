@@ -16,6 +16,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.drives.read_only import read_files
 from objstore.integrity.store_reader import read_layout
 from objstore.model.versioned import RecordCodec
+from objstore.survey import responding
 
 __all__ = ["ImportRecord", "inspect_store", "load_record", "report_file", "save_record"]
 
@@ -65,6 +66,7 @@ def inspect_store(directories: Sequence[Path]) -> tuple[ImportRecord | None, set
 
 def report_file(directories: Sequence[Path]) -> Path:
     """Return the path of the report, in whichever order the directories are named. The journal is beside it."""
-    folders = [one / _FOLDER for one in directories if os.access(one, os.W_OK)]
+    directories = responding(directories) or directories
+    folders = [one / _FOLDER for one in responding(directories) if os.access(one, os.W_OK)]
     found = [folder for folder in folders if os.access(folder, os.F_OK)]
     return (found or folders or [directories[0] / _FOLDER])[0].absolute() / "report.jsonl"

@@ -26,7 +26,7 @@ from objstore.model.startup import StartupError
 from objstore.model.targets import Target
 from objstore.observability.health import Readiness
 from objstore.server.node import Node
-from objstore.survey import hangs, responding
+from objstore.survey import hangs, on_responding, responding
 from objstore.tasks import background
 
 __all__ = ["OpenNode", "open_imported"]
@@ -71,7 +71,7 @@ async def open_imported(
                 None  # It is from an older release's backup, and `review-minio` would not read it.
             )
         if state is State.BLANK:
-            OUTCOME.write(directories, Outcome([_EMPTY]))
+            await asyncio.to_thread(OUTCOME.write, directories, Outcome([_EMPTY]))
         findings, is_compared = Findings(directories, record or ImportRecord()), asyncio.Event()
         shown = partial(_shown, findings, settings)
         if not settings.cluster.join:  # There, no command could acknowledge them.
@@ -80,7 +80,7 @@ async def open_imported(
             with suppress(TimeoutError):
                 async with asyncio.timeout(_COMPARE_S):
                     await is_compared.wait()
-            lines = await asyncio.to_thread(shown) or _summary(settings, findings)
+            lines = await asyncio.to_thread(lambda: shown() or _summary(settings, findings))
             notices = (
                 printable(f"{one.label:<14}{one.text}").replace(f"{_RUN} ", f"{_RUN}\n")
                 for one in lines
@@ -117,9 +117,10 @@ def _shown(findings: Findings, settings: Settings) -> list[Finding]:
 def _summary(settings: Settings, findings: Findings) -> list[Finding]:
     if settings.cluster.join or findings.change:
         return []
-    if findings.state() is State.IMPORTED:
+    state = findings.state()
+    if state is State.IMPORTED:
         return [Finding("Imported", "from MinIO; the command cleanup-minio removes its files")]
-    if findings.state() is State.OTHER_STORE and settings.storage.import_minio:
+    if state is State.OTHER_STORE and settings.storage.import_minio:
         return [
             Finding(
                 "IGNORED", "OBJSTORE_IMPORT_MINIO: the volumes have a store, and nothing to import"
@@ -154,13 +155,16 @@ async def _watch(
             _log_finding(one)
         logged = found
         for note in (SETTINGS, OUTCOME, ACKNOWLEDGED):
-            await asyncio.to_thread(note.repair, directories)
+            await asyncio.to_thread(on_responding, directories, note.repair)
         compared = record and replace(
             record, stamp=findings.stamp, is_outdated=bool(findings.change)
         )
-        if compared and compared != record:
+        if compared and compared != record and findings.is_compared:
             with suppress(ObjstoreError):  # The next start compares again.
                 await save_record(node.control, record := compared)
-        took_s = (node.clock.monotonic_s() - started_s) * is_compared.is_set()
+        pause_s = _COMPARE_S
+        took_s = node.clock.monotonic_s() - started_s
+        if is_compared.is_set() and findings.is_compared:
+            pause_s = max(pause_s, _PAUSE_FACTOR * took_s)
         is_compared.set()
-        await asyncio.sleep(max(_COMPARE_S, _PAUSE_FACTOR * took_s))
+        await asyncio.sleep(pause_s)

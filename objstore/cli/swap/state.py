@@ -27,6 +27,7 @@ from objstore.config.volumes import (
     volume_of,
 )
 from objstore.model.startup import StartupError
+from objstore.survey import reachable
 
 __all__ = [
     "CLEANUP_REFUSALS",
@@ -153,6 +154,7 @@ def refuse(refusals: _Refusals, state: State, directories: Sequence[Path]) -> No
     volume, nearby = volume_of(directories[0]).absolute(), []
     with suppress(OSError):
         nearby = [volume.parent, *islice(volume.iterdir(), 1000)] if state is State.BLANK else []
+    nearby = reachable(nearby)
     hints = [f"{one} has MinIO's data" for one in nearby if has_minio_data(one)]
     hints += [
         f"{one} has a store" for one in nearby if has_store(one) or has_store(one / STORE_NAME)

@@ -1,0 +1,119 @@
+"""Directory access for commands. A command either works without a hung directory, or ends with an error that names it.
+
+A command that opens the files of a store gets its data directories from `reach_directories`. Any other directory on the command
+line has the type `DIRECTORY` (`objstore.cli.options`), which calls `watching`. Both test the directories first, and then keep
+testing them in the background. If one stops responding, they end the process, because a blocked call cannot be cancelled.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from threading import Event, Thread
+from time import monotonic
+from typing import Final
+
+import click
+
+from objstore import timeouts
+from objstore.config.volumes import hung_error, store_directories
+from objstore.model.startup import EXIT_STARTUP_ERROR
+from objstore.survey import leaving_out
+
+__all__ = ["reach_directories", "watching"]
+
+_PROBE: Final = """
+import os, sys
+directory = sys.argv[1]
+while not os.path.isdir(directory):
+    directory = os.path.dirname(directory)
+os.chdir(directory)
+for name in filter(os.path.isfile, ("objstore-drive.json", ".objstore.sys/objstore-drive.json")):
+    os.posix_fadvise(file := os.open(name, os.O_RDONLY), 0, 0, os.POSIX_FADV_DONTNEED)
+    os.read(file, 1)
+os.statvfs(".")
+os.rmdir(".objstore-absent")
+"""
+"""Like `await_filesystem`, and reads from the device. It needs a process, because a blocked thread would prevent the exit."""
+
+
+@contextmanager
+def reach_directories(
+    volumes: Sequence[Path], *, tolerates_hung: bool = False, imports_minio: bool = False
+) -> Iterator[tuple[Path, ...]]:
+    """Yield the data directory of each volume. Raises `StartupError` if a volume hangs.
+
+    With `tolerates_hung`, one responding volume is enough. The others count as hung until the block ends: `objstore.survey.hangs`
+    is true for them, and file operations on them raise `TimeoutError`.
+    """
+    hung = _find_hung(volumes)
+    working = [volume for volume in volumes if volume not in hung]
+    if hung and not (tolerates_hung and working):
+        raise hung_error(hung)
+    for volume in hung:
+        click.echo(f"Continuing without {volume}.", err=True)
+    with leaving_out(hung), watching(working):
+        yield store_directories(volumes, imports_minio=imports_minio)
+
+
+@contextmanager
+def watching(directories: Sequence[Path]) -> Iterator[None]:
+    """End the process with an error if one of the directories stops responding during the block."""
+    has_ended = Event()
+
+    def watch() -> None:
+        while not has_ended.wait(timeouts.current.survey_s):
+            hung = _find_hung(directories)
+            if hung and not has_ended.is_set():
+                _exit_because_of(hung)
+
+    with suppress(RuntimeError):  # A limit on threads.
+        Thread(target=watch, name="survey", daemon=True).start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+
+
+def _exit_because_of(hung: Sequence[Path]) -> None:
+    """Exit like a killed command, which every command must survive anyway."""
+    error = hung_error(hung)
+    try:
+        click.echo("The command did not finish:", err=True)
+        for cause in error.causes:
+            click.echo(f"  - {cause}", err=True)
+        click.echo(f"Next step: {error.next_step}", err=True)
+    finally:
+        os._exit(EXIT_STARTUP_ERROR)
+
+
+def _find_hung(directories: Sequence[Path]) -> list[Path]:
+    """Return the directories that do not respond within the time that a sleeping disk needs."""
+    begun_s, probes = monotonic(), dict[Path, subprocess.Popen[bytes]]()
+    try:
+        for directory in dict.fromkeys(directories):
+            with suppress(OSError, ValueError):  # A limit on processes, or an invalid path.
+                probes[directory] = _start_probe(directory)
+        for directory in _still_running(probes, begun_s + timeouts.current.survey_s):
+            click.echo(f"Waiting for {directory}, which does not respond.", err=True)
+        return _still_running(probes, begun_s + timeouts.current.hung_s)
+    finally:
+        for probe in probes.values():
+            probe.kill()
+
+
+def _start_probe(directory: Path) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-ISc", _PROBE, str(directory.absolute())]
+    null = subprocess.DEVNULL
+    return subprocess.Popen(command, stdin=null, stdout=null, stderr=null)  # noqa: S603 - a fixed program
+
+
+def _still_running(probes: dict[Path, subprocess.Popen[bytes]], until_s: float) -> list[Path]:
+    for probe in probes.values():
+        with suppress(subprocess.TimeoutExpired):
+            probe.wait(max(0.0, until_s - monotonic()))
+    return [directory for directory, probe in probes.items() if probe.poll() is None]
