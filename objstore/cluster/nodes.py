@@ -76,6 +76,11 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
         return STORAGE in self.roles or WITNESS in self.roles
 
     @property
+    def is_storage(self) -> bool:
+        """Whether the node has drives for object data. A witness has drives only for the catalog."""
+        return STORAGE in self.roles
+
+    @property
     def is_data_node(self) -> bool:
         """Whether the node has registered with drives, and is not out."""
         return self.has_drives and bool(self.address) and not self.out

@@ -1,6 +1,6 @@
 """The ring builder: selects the members of the data ring and the metadata ring, and computes their next versions.
 
-Each new ring keeps as many assignments of the previous one as it can. `rings.publish_ring` validates the new ring.
+Each new ring keeps as many assignments of the previous one as it can. `replication.publishing` checks the new ring.
 
 Only the data ring is weighted by capacity. The metadata ring is not, because the catalog's load consists of requests and fsyncs,
 which do not scale with a drive's size. Also, a witness node with a small drive must hold its full share of catalog replicas.
@@ -8,6 +8,7 @@ which do not scale with a drive's size. Also, a witness node with a small drive 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from types import MappingProxyType
@@ -61,6 +62,9 @@ __all__ = [
 METADATA_WIDTH: Final = 3
 """The number of replicas of each metadata partition when the store must tolerate one failure, which is the default."""
 _WIDE: Final = domains_needed(2)
+_PAIR: Final = 2
+_TWO_ON_EACH: Final = 4
+"""The replicas on two nodes with several drives. Each majority includes both nodes, and one drive can fail without an outage."""
 
 
 class ReplicaRule(NamedTuple):
@@ -74,34 +78,43 @@ class ReplicaRule(NamedTuple):
         """Return the replica count on these drives. It is 5 if a tolerance of 2 asks for that, and five replicas fit.
 
         For drive tolerance 2, no node of several may get a majority of them. Nor may a zone, if there are three zones.
+        On a single node, each drive counts as a failure domain.
         """
         nodes = count_domains(members)
-        if self.tolerance > 1 and nodes >= _WIDE:
+        domains_count = len(members) if nodes == 1 else nodes
+        if self.tolerance > 1 and domains_count >= _WIDE:
             return _WIDE
         if self.drive_tolerance > 1 and len(members) >= _WIDE:
             domains = find_domains(members, width=_WIDE)
             in_zone = domains.zone_cap if domains.zones_count >= METADATA_WIDTH else 0
             if nodes == 1 or 2 * max(domains.node_cap, in_zone) < _WIDE:
                 return _WIDE
-        is_spread_alone = nodes == 1 and len(members) >= METADATA_WIDTH
-        return METADATA_WIDTH if is_spread_alone else min(METADATA_WIDTH, nodes)
+        if nodes == _PAIR and min(Counter(member.node for member in members).values()) > 1:
+            return _TWO_ON_EACH
+        return min(METADATA_WIDTH, domains_count)
 
     def unmarked(self, members: tuple[Member, ...]) -> tuple[Member, ...]:
-        """Leave out the marked drives, retired ones first, as long as the others can hold as many replicas."""
-        width = self.replicas(members)
+        """Leave out the marked drives, retired ones first, as long as the others can hold as many replicas.
+
+        Two nodes go back to one replica on each if an operator retires the second drive of one of them.
+        """
         for drive in sorted(self.marks, key=lambda drive: (self.marks[drive] != RETIRED, drive)):
+            width = self.replicas(members)
             others = tuple(member for member in members if member.drive != drive)
-            if self.replicas(others) == width:
+            may_narrow = width == _TWO_ON_EACH and self.marks[drive] == RETIRED
+            if may_narrow or self.replicas(others) == width:
                 members = others
         return members
 
 
-async def _replica_rule(control: ControlStore, data_drives: Sequence[Member]) -> ReplicaRule:
+async def _replica_rule(
+    control: ControlStore, data_drives: Sequence[Member], *, is_dry_run: bool = False
+) -> ReplicaRule:
     """Read the rule. `data_drives` include those that are offline, because they are expected to return or to be replaced."""
     marks = await read_marks(control)
     expected = [member for member in data_drives if marks.get(member.drive) != RETIRED]
     drive_tolerance = await drive_tolerance_for(control, expected)
-    if drive_tolerance > 1:
+    if drive_tolerance > 1 and not is_dry_run:
         await FeatureGate(control).require(DRIVE_TOLERANCE)
     return ReplicaRule(await read_tolerance(control), drive_tolerance, marks)
 
@@ -137,7 +150,6 @@ class DataMembers(NamedTuple):
     """The drives that make up the next version of the data placement ring."""
 
     members: tuple[Member, ...]
-    has_several_nodes: bool
     retired: frozenset[DriveId]
     """The drives that can leave the ring, because their nodes were removed and their data has been moved away."""
 
@@ -171,16 +183,19 @@ async def data_members(
         for slot in {*slots, *(slot for slot, node in nodes.items() if node in registered)}
         if slot not in known and nodes.get(slot) not in removed
     ]
-    members = tuple(
-        msgspec.structs.replace(member, is_draining=member.node in out or member.drive in marked)
-        for member in in_domains([*known.values(), *new], nodes, zones, alone="node-1")
-    )
+    draining = set(marked)
+    if (
+        len(set(nodes.values())) > 1
+    ):  # The only node with drives keeps the data, whatever its record says.
+        draining.update(slot for slot, node in nodes.items() if node in out)
+        draining.update(s for s, member in known.items() if s not in nodes and member.node in out)
+    members = in_domains([*known.values(), *new], nodes, zones, alone="node-1", draining=draining)
     retired = frozenset(
         slot for slot, member in known.items() if member.is_draining and nodes.get(slot) in removed
     )
     if retired and newest is not None and not await is_balanced(control, newest.version):
         retired = frozenset()
-    return DataMembers(members, len(set(nodes.values())) > 1, retired)
+    return DataMembers(members, retired)
 
 
 async def local_metadata_ring(
@@ -199,13 +214,19 @@ async def local_metadata_ring(
 
 
 async def cluster_metadata_ring(
-    control: ControlStore, newest: Ring | None, listed_count: int
+    control: ControlStore,
+    newest: Ring | None,
+    listed_count: int,
+    change: Callable[[NodeRecord], NodeRecord] | None = None,
 ) -> Ring | None:
     """Compute the next version of the ring that places a cluster's catalog replicas, or return None to keep the current one.
 
     `newest` is the current ring. `listed_count` is the number of cluster nodes, except those that an operator has removed.
+    A dry run passes a `change`, which is applied to each node record first.
     """
     nodes = await list_nodes(control)
+    if change is not None:
+        nodes = {node: change(record) for node, record in nodes.items()}
     # A node that has not registered yet may have drives, so the first ring waits for it.
     gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())
     members = sort_members(
@@ -216,9 +237,14 @@ async def cluster_metadata_ring(
     storing = {
         n for n, one in nodes.items() if WITNESS not in one.roles and one.out in {"", ABSENT}
     }
-    rule = await _replica_rule(control, [member for member in members if member.node in storing])
+    data_drives = [member for member in members if member.node in storing]
+    rule = await _replica_rule(control, data_drives, is_dry_run=change is not None)
     count = listed_count - gateways
-    if count < _WIDE:
+    staying = {member.node for member in members if not nodes[member.node].out}
+    if newest is not None and len(staying) == 1:
+        # A single data node keeps the catalog on its own drives. It needs no other node, so a drained one can be stopped.
+        count = 1
+    elif count < _WIDE:
         rule = rule._replace(tolerance=1)
     waits_for_five = newest is None and rule.tolerance > 1
     return ring_of_nodes(
@@ -254,9 +280,7 @@ def ring_of_nodes(
     staying.update(reserve[: max(0, (_WIDE if is_wide else nodes_min) - len(staying))])
     members = rule.unmarked(tuple(member for member in members if member.node in staying))
     width = rule.replicas(members)
-    # A migrated standalone store keeps its first ring until other nodes have joined, or its drive tolerance is raised.
-    is_alone = len(staying) == 1 and newest is not None and newest.members == members
-    if len(staying) < nodes_min or (is_alone and rule.drive_tolerance == 1):
+    if len(staying) < nodes_min:
         return None
     return next_ring(
         newest,

@@ -1,19 +1,18 @@
-"""Ring versions in the control store: reading them, and the only way to publish one.
+"""Ring versions in the control store, and the placement rules that they obey.
 
-Each version is an immutable item. Concurrent publishers conflict on the version number. One wins; the other reads the winner's
-ring and decides again whether a change is still needed.
+Each version is an immutable item. Only `objstore.replication.publishing` adds one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Mapping
 from functools import lru_cache
-
-import structlog
 
 from objstore.cluster.control.keys import BALANCED_RING, DATA_RINGS, METADATA_RINGS
 from objstore.cluster.control.store import ControlStore
-from objstore.model.errors import ObjstoreError, check
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import NodeId
 from objstore.placement import Ring, validate, validate_change
 
 __all__ = [
@@ -22,16 +21,15 @@ __all__ = [
     "METADATA_RINGS",
     "InvalidRing",
     "PlacementError",
+    "holds_data",
     "is_balanced",
     "newest_ring",
-    "publish_ring",
     "read_rings",
     "require_valid",
     "ring_key",
     "ring_version",
+    "rings_in_use",
 ]
-
-_log = structlog.get_logger("objstore.rings")
 
 
 class PlacementError(ObjstoreError):
@@ -85,6 +83,25 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
     return item is not None and int(item.value) >= ring_version
 
 
+async def rings_in_use(control: ControlStore, rings: Mapping[int, Ring]) -> list[Ring]:
+    """Return the data rings that may have placed existing data: the last balanced one of `rings`, and all later ones."""
+    in_use: list[Ring] = []
+    for version in sorted(rings, reverse=True):
+        in_use.insert(0, rings[version])
+        if await is_balanced(control, version):
+            break
+    return in_use
+
+
+async def holds_data(control: ControlStore, node: NodeId) -> bool:
+    """Return whether the newest data ring places data on a drive of this node."""
+    ring = await newest_ring(control, DATA_RINGS)
+    if ring is None:
+        return False
+    owners = await nodes_of(control, slot_of)
+    return any(owners.get(one.drive) == node for one in ring.members if not one.is_draining)
+
+
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
     """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
@@ -104,25 +121,3 @@ def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
             f"ring {ring_key(prefix, ring.version)} is invalid and was not published: {violations[0].text} (violated: {rules})",
             next_step="report this as a bug",
         )
-
-
-async def publish_ring(
-    control: ControlStore, prefix: str, decide: Callable[[Ring | None], Awaitable[Ring | None]]
-) -> dict[int, Ring]:
-    """Validate and publish the next ring, if one is needed, and return all versions. Raises `InvalidRing`.
-
-    `decide` gets the newest ring, or None before the first. It returns the next ring, or None if no change is needed. It is
-    called again if another node publishes first.
-    """
-    while True:
-        rings = await read_rings(control, prefix)
-        newest = rings[max(rings)] if rings else None
-        ring = await decide(newest)
-        if ring is None:
-            return rings
-        check(newest is None or ring.version == newest.version + 1, "a ring skips a version")
-        require_valid(prefix, newest, ring)
-        key = ring_key(prefix, ring.version)
-        if await control.put(key, ring.encode(), expected_revision=0) is not None:
-            _log.info("ring_published", ring=key, drives=len(ring.members), width=ring.width)
-            return {**rings, ring.version: ring}

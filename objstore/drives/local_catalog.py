@@ -14,7 +14,7 @@ from objstore.cluster.control.keys import FOUNDED
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.ring_builder import local_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, publish_ring, read_rings
+from objstore.cluster.rings import METADATA_RINGS, read_rings
 from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
@@ -28,6 +28,7 @@ from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, Ring
+from objstore.replication.publishing import publish_ring
 
 __all__ = ["NodeReplicas"]
 

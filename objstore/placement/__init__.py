@@ -1,8 +1,14 @@
 """Data placement: ring members, versioned rings, and the function that computes them. Pure."""
 
 from objstore.placement.assign import assign
-from objstore.placement.domains import ONE_ZONE, count_domains, in_domains
-from objstore.placement.members import Member, sort_members
+from objstore.placement.domains import (
+    ONE_ZONE,
+    count_domains,
+    count_nodes,
+    in_domains,
+    is_own_domain,
+)
+from objstore.placement.members import Member, active_drives, sort_members
 from objstore.placement.ring import (
     DATA_PARTITIONS,
     METADATA_PARTITIONS,
@@ -20,10 +26,13 @@ __all__ = [
     "Ring",
     "Rule",
     "Violation",
+    "active_drives",
     "assign",
     "count_domains",
+    "count_nodes",
     "exact_weights",
     "in_domains",
+    "is_own_domain",
     "key_hash64",
     "sort_members",
     "validate",

@@ -17,6 +17,7 @@ __all__ = [
     "MEMBERS_MAX",
     "WEIGHT_MAX",
     "Member",
+    "active_drives",
     "active_members",
     "member_problems",
     "sort_members",
@@ -53,6 +54,10 @@ def sort_members(members: Iterable[Member]) -> tuple[Member, ...]:
 
 def active_members(members: Iterable[Member]) -> tuple[int, ...]:
     return tuple(index for index, member in enumerate(members) if not member.is_draining)
+
+
+def active_drives(members: Iterable[Member]) -> list[DriveId]:
+    return [member.drive for member in members if not member.is_draining]
 
 
 def member_problems(members: tuple[Member, ...]) -> list[str]:

@@ -21,13 +21,12 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.drive_marks import Marks
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.nodes import NodeRecord, list_nodes
+from objstore.cluster.nodes import NEW, NodeRecord, list_nodes
 from objstore.cluster.ring_builder import DataMembers, data_members, next_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
     InvalidRing,
     PlacementError,
-    publish_ring,
     require_valid,
     ring_key,
     ring_version,
@@ -46,14 +45,18 @@ from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Scheme
 from objstore.placement import (
     DATA_PARTITIONS,
+    Member,
     Ring,
     count_domains,
+    count_nodes,
     exact_weights,
+    is_own_domain,
     with_weights,
 )
 from objstore.replication.coding import require_code
 from objstore.replication.goals import end_founding, next_layout
 from objstore.replication.layouts import coded_ring
+from objstore.replication.publishing import RingPostponed, publish_ring
 from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 
 __all__ = ["DataRings", "RingChange", "open_rings", "read_rings", "update_ring", "wanted_ring"]
@@ -142,19 +145,21 @@ async def read_rings(control: ControlStore) -> DataRings:
 
 
 async def open_rings(
-    control: ControlStore, slots: Collection[DriveId], *, keeps_ring: bool = False
+    control: ControlStore,
+    slots: Collection[DriveId],
+    *,
+    keeps_ring: bool = False,
+    is_final: bool = False,
 ) -> DataRings:
     """Publish a ring for the recorded drives and `slots` if one is needed, and return all versions. Raises `PlacementError`.
 
     If the new ring is invalid, the previous one stays in use, so that the node can still start, and `update_ring` reports the
-    cause. With `keeps_ring`, an existing ring is never replaced.
+    cause. With `keeps_ring`, an existing ring is never replaced. With `is_final`, the ring waits for no node that is joining.
     """
     if keeps_ring and (rings := await read_all_rings(control, DATA_RINGS)):
         return DataRings(rings, control)
     try:
-        rings = await publish_ring(
-            control, DATA_RINGS, partial(_ring_to_publish, control, slots=slots)
-        )
+        rings = await _publish(control, slots, RingChange(), is_final=is_final)
     except InvalidRing as error:
         rings = await read_all_rings(control, DATA_RINGS)
         if not rings:
@@ -165,7 +170,7 @@ async def open_rings(
 
 async def update_ring(control: ControlStore, goal: str | None = None) -> None:
     """Publish a ring if the drives, the nodes or a new `goal` require one. Raises `PlacementError` or `UpgradeIncomplete`."""
-    await publish_ring(control, DATA_RINGS, partial(_ring_to_publish, control, goal=goal))
+    await _publish(control, (), RingChange(goal=goal))
 
 
 class RingChange(NamedTuple):
@@ -190,15 +195,35 @@ async def wanted_ring(
     return ring
 
 
+async def _publish(
+    control: ControlStore, slots: Collection[DriveId], change: RingChange, *, is_final: bool = False
+) -> dict[int, Ring]:
+    """Publish the next ring. If the new nodes in it must wait for others, publish only its other changes."""
+    try:
+        decide = partial(_ring_to_publish, control, slots, change)
+        return await publish_ring(control, DATA_RINGS, decide, is_final=is_final)
+    except RingPostponed as postponed:
+        newcomers, version = postponed.newcomers, postponed.version
+
+    def held_back(record: NodeRecord) -> NodeRecord:
+        return replace_fields(record, out=NEW) if record.node_id in newcomers else record
+
+    async def without_newcomers(newest: Ring | None) -> Ring | None:
+        if newest is None or newest.version >= version:
+            return None  # Another node has published that version, perhaps with the newcomers.
+        return await _ring_to_publish(control, slots, change._replace(node=held_back), newest)
+
+    try:
+        return await publish_ring(control, DATA_RINGS, without_newcomers)
+    except RingPostponed:  # A further node was admitted meanwhile, and publishes the ring itself.
+        return await read_all_rings(control, DATA_RINGS)
+
+
 async def _ring_to_publish(
-    control: ControlStore,
-    newest: Ring | None,
-    *,
-    slots: Collection[DriveId] = (),
-    goal: str | None = None,
+    control: ControlStore, slots: Collection[DriveId], change: RingChange, newest: Ring | None
 ) -> Ring | None:
-    await end_founding(control, newest, is_chosen=goal is not None)
-    ring = await _next_ring(control, newest, slots, RingChange(goal=goal))
+    await end_founding(control, newest, is_chosen=change.goal is not None)
+    ring = await _next_ring(control, newest, slots, change)
     if ring is not None and (ring.goal or ring.drive_tolerance > 1):
         await FeatureGate(control).require(
             DRIVE_TOLERANCE if ring.drive_tolerance > 1 else DATA_GOALS
@@ -210,11 +235,15 @@ async def _next_ring(
     control: ControlStore, newest: Ring | None, slots: Collection[DriveId], change: RingChange
 ) -> Ring | None:
     drives = await data_members(control, newest, slots, change.node, change.marks)
+    if not count_domains(drives.members):
+        raise InvalidRing(
+            "no data ring was published, because no node stores data",
+            next_step="add a node with `objstore-node cluster add`",
+        )
     ring = await _next_tables(control, newest, drives, change) or newest
     if ring is None:
         return None
-    # Drives that are marked out count, or a failure could take parity from small objects.
-    expected = [replace_fields(member, is_draining=False) for member in ring.members]
+    expected = _expected_drives(ring)
     drive_tolerance = change.drive_tolerance or await drive_tolerance_for(control, expected)
     ring = replace(ring, drive_tolerance=drive_tolerance if can_lose_two_drives(expected) else 1)
     if newest is not None and ring.version == newest.version:
@@ -222,11 +251,23 @@ async def _next_ring(
     return ring
 
 
+def _expected_drives(ring: Ring) -> list[Member]:
+    """Return the drives that count for the drive tolerance.
+
+    Drives that are marked out count, or a failure could take parity from small objects. But if one node stores all data, only
+    its drives count.
+    """
+    members = [*filter(is_own_domain, ring.members)] or ring.members
+    return [replace_fields(member, is_draining=False) for member in members]
+
+
 async def _next_tables(
     control: ControlStore, newest: Ring | None, drives: DataMembers, wanted: RingChange
 ) -> Ring | None:
     """Return the next ring apart from its drive tolerance, or None if `newest` needs no other change."""
-    (members, has_several, retired), change, goal = drives, wanted.node, wanted.goal
+    members, retired = drives
+    change, goal = wanted.node, wanted.goal
+    has_several = count_nodes(members) > 1
     tolerance, capacities = (
         wanted.tolerance or await read_tolerance(control),
         await read_capacities(control),

@@ -16,7 +16,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import DRAINED, STORAGE, NodeRecord, list_nodes
 from objstore.model.features import DATA_GOALS
 from objstore.model.objects import Scheme
-from objstore.placement import Member, Ring, count_domains
+from objstore.placement import Member, Ring, count_domains, count_nodes
 from objstore.replication.coding import has_code
 from objstore.replication.layouts import NODES_MIN, Layout, choose_layout, keep_layout
 from objstore.replication.scheme import schemes_of
@@ -78,7 +78,7 @@ async def _founding_goal(
     choice, gate = await _founding_choice(control, newest), FeatureGate(control)
     if not choice or not await gate.is_supported(DATA_GOALS):
         return None
-    has_new_node = newest is None or count_domains(members) > count_domains(newest.members)
+    has_new_node = newest is None or count_nodes(members) > count_nodes(newest.members)
     if not has_new_node and await control.list(BUCKETS, limit=1):
         return None
     if choice != "auto":
@@ -95,5 +95,5 @@ async def _founding_choice(control: ControlStore, newest: Ring | None) -> str:
     choice, founders = items[0].value.decode().split()
     records = (await list_nodes(control)).values()
     others = sum(bool(one.roles) and STORAGE not in one.roles for one in records)
-    is_complete = newest is not None and count_domains(newest.members) + others >= int(founders)
+    is_complete = newest is not None and count_nodes(newest.members) + others >= int(founders)
     return "" if is_complete and await control.list(BUCKETS, limit=1) else choice

@@ -19,7 +19,7 @@ from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.consensus.quorum import majority_size
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
-from objstore.placement import ONE_ZONE, Ring
+from objstore.placement import ONE_ZONE, Ring, count_nodes
 from objstore.replication.quorums import Place, Quorum, is_writable, layout_quorums, stored_schemes
 from objstore.replication.scheme import schemes_of
 
@@ -153,7 +153,7 @@ def zone_tolerance(
         m for ring in filter(None, (data, metadata)) for m in ring.members if not m.is_draining
     ]
     zones = sorted({member.zone for member in members})
-    if len(zones) == 1:
+    if len(zones) == 1 or count_nodes(data.members) == 1:
         return None
 
     def breaking(quorums: Iterable[Quorum]) -> tuple[Zone, ...]:

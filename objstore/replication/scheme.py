@@ -20,7 +20,7 @@ from objstore.model.errors import check
 from objstore.model.limits import KIB
 from objstore.model.objects import Scheme
 from objstore.model.plural import counted
-from objstore.placement import Ring
+from objstore.placement import Ring, count_nodes
 from objstore.placement.shares import find_domains
 
 __all__ = [
@@ -170,6 +170,8 @@ def _most_on_node(ring: Ring, scheme: Scheme) -> int:
 def describe_ring(ring: Ring, domain: str, *, is_reduced: bool = False) -> str:
     """Like `describe`, but also for a ring that puts several shards on a node."""
     scheme = schemes_of(ring).of_class(is_reduced=is_reduced)
+    if domain == "nodes" and count_nodes(ring.members) == 1:
+        domain = "drives"
     on_node = _most_on_node(ring, scheme)
     if on_node == 1:
         return describe(scheme, domain, tolerance=ring.tolerance)

@@ -50,6 +50,8 @@ def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
             else "it cannot tolerate the loss of a member"
         )
         yield f"etcd runs on {', '.join(outlook.etcd)}: {what}"
+    for address in outlook.tiebreakers:
+        yield f"{address} keeps catalog replicas until it is removed, so that the catalog can do without any one node"
     if outlook.moves_bytes:
         size = format_size(outlook.moves_bytes, is_decimal=True)
         yield f"this change moves {size}{_estimate(outlook)}"
@@ -57,7 +59,7 @@ def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
         yield f"WARNING: {warning}"
     if not is_proposal:
         yield from _rebalance_lines(outlook)
-    if not outlook.is_in_place and (
+    if outlook.has_shards_to_move and (
         text := obstacle(outlook.move, outlook.ring_version, outlook.pace)
     ):
         yield f"WARNING: {text}"
@@ -76,6 +78,9 @@ def _estimate(outlook: Outlook) -> str:
 def _rebalance_lines(outlook: Outlook) -> Iterator[str]:
     if outlook.is_in_place:
         yield "the data is balanced"
+        return
+    yield from outlook.unfinished
+    if not outlook.has_shards_to_move:
         return
     move = outlook.move
     if move is not None and move.ring_version == outlook.ring_version:

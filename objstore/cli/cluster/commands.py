@@ -30,10 +30,6 @@ from objstore.model.startup import StartupError
 __all__ = ["cluster", "finalize", "resolve"]
 
 
-_REPAIRS_NOTE = (
-    "Note: objects that were written during an outage may still lack full redundancy. "
-    "This command does not wait for their repair. The metric objstore_repair_queue_extents of each node shows what is left."
-)
 _CHANGE_EXIT_CODES = (
     "Exit code: 0 done; 2 nothing was changed; 3 the outcome is unknown, so repeat the command."
 )
@@ -153,37 +149,43 @@ def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: object) ->
 @_cluster_command(
     cluster,
     "Wait until the cluster is healthy and balanced.",
-    "Wait until all nodes are ready, the rebalance is finished, and the cluster can tolerate the loss of one node.\n\n"
-    "Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two "
-    "nodes, without a witness, never reaches this state. With tolerance 2, it waits until two nodes can be lost.\n\n"
+    "Wait until all nodes are ready, the objects and the catalog are balanced, and the cluster can tolerate the loss "
+    "of one node.\n\n"
+    "Run it between the steps of an upgrade, a replacement or a drain. It prints what it is waiting for. With tolerance 2, it "
+    "waits until two nodes can be lost.\n\n"
+    "A cluster of one or two nodes, without a witness, cannot tolerate the loss of a node. If you have drained it to that size, "
+    "the command does not wait for that. Otherwise it waits for more nodes, unless you add --balanced.\n\n"
     "It does not wait for the repair of objects that were written during an outage, and prints a note if repairs may be left.\n\n"
     "Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings "
     "are invalid.",
     "cluster wait --timeout 10m",
+    "cluster wait --balanced",
 )
 @click.option(
     "--timeout",
     type=duration(),
     help="Give up after this time.  [default: never]",
 )
+@click.option(
+    "--balanced",
+    is_flag=True,
+    help="Return even if no node can be lost, as in a cluster of one or two nodes.",
+)
 @_on_node("objstore-node cluster wait could not run:")
-def wait(target: _Node, *, is_json: bool, timeout: float | None) -> int:
-    from objstore.cli.cluster.wait import (  # noqa: PLC0415
-        DataLoss,
-        RepairsPossible,
-        wait_until_settled,
-    )
+def wait(target: _Node, *, is_json: bool, timeout: float | None, balanced: bool) -> int:
+    from objstore.cli.cluster.wait import wait_until_settled  # noqa: PLC0415
 
     def report(reason: str) -> None:
         click.echo(f"Waiting: {with_store(reason)}", err=True)
 
-    reason = wait_until_settled(*target, timeout, report)
-    if isinstance(reason, RepairsPossible):
-        click.echo(_REPAIRS_NOTE, err=True)
+    state = wait_until_settled(*target, timeout, report, is_balance_enough=balanced)
+    reason = state.reason
+    for note in state.notes:
+        click.echo(with_store(note), err=True)
     if is_json:
         echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
     else:
-        failure = "Data is lost" if isinstance(reason, DataLoss) else "Timed out"
+        failure = "Data is lost" if state.is_data_loss else "Timed out"
         echo(f"{failure}: {with_store(reason)}" if reason else "The cluster is settled.")
     return 1 if reason else 0
 
@@ -221,8 +223,10 @@ def _change(target: _Node, *, is_json: bool, **request: str | int) -> int:
 @_cluster_command(
     cluster,
     "Show data distribution, or preview a change.",
-    "Show each node's share of the data and the progress of the rebalance.\n\n"
-    "With --add or --drain, show how much data that change would move. Nothing is changed. NODE is an address or an ID from "
+    "Show each node's share of the data and the progress of the rebalance. The data is balanced when the objects and the "
+    "catalog are where the current nodes call for them.\n\n"
+    "With --add or --drain, show how much data that change would move, and whether the store would survive less or take more "
+    "space. Nothing is changed. NODE is an address or an ID from "
     "`cluster status`. The duration is an estimate.",
     "cluster plan",
     "cluster plan --drain 10.0.0.3",
@@ -254,7 +258,8 @@ def add(target: _Node, *, is_json: bool, node: str) -> int:
     cluster,
     "Move all data off a node.",
     "Move all data off a node, while reads and writes continue.\n\n"
-    "`cluster plan` shows the progress. Afterwards, stop the node and run `cluster remove`. `cluster add` undoes a drain.\n\n"
+    "The catalog replicas and the etcd member of the node move too. `cluster plan` shows the progress. When `cluster wait` "
+    "returns, stop the node and run `cluster remove`. `cluster add` undoes a drain.\n\n"
     f"{_CHANGE_EXIT_CODES}",
     "cluster drain 10.0.0.3",
 )
@@ -266,10 +271,11 @@ def drain(target: _Node, *, is_json: bool, node: str) -> int:
 
 @_cluster_command(
     cluster,
-    "Remove a stopped or broken node.",
-    "Remove a stopped or broken node, and rebuild its data on the others.\n\n"
+    "Remove a drained or broken node.",
+    "Remove a drained or broken node. The data of a broken node is rebuilt on the others.\n\n"
     "The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command fails if "
-    "the node still responds, or if etcd has no quorum. `cluster add` adds a removed node again.\n\n"
+    "etcd has no quorum, or if the cluster still needs the node. A running node can be removed only when its drain has "
+    "finished. `cluster add` adds a removed node again.\n\n"
     f"{_CHANGE_EXIT_CODES}",
     "cluster remove 10.0.0.3",
 )

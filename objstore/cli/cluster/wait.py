@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -21,10 +22,10 @@ from objstore.jobs.rebalance_progress import loss_advice
 from objstore.membership.health.diagnosis import DRIVE_HEALING, UNRECOVERABLE
 from objstore.membership.health.redundancy import Redundancy, line_of
 from objstore.membership.health.report import HealthReport
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest
+from objstore.membership.nodes.changes import CHANGE, ChangeRequest, Outlook
 from objstore.rpc.client import Client
 
-__all__ = ["DataLoss", "RepairsPossible", "wait_until_settled"]
+__all__ = ["WaitState", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
@@ -32,20 +33,26 @@ _PAIR: Final = 2
 
 Such a cluster needs both nodes to write large objects, so the command does not require that writes survive the loss of a node.
 """
+_REPAIRS_NOTE: Final = (
+    "Note: objects that were written during an outage may still lack full redundancy. "
+    "This command does not wait for their repair. The metric objstore_repair_queue_extents of each node shows what is left."
+)
+_NO_TOLERANCE_NOTE: Final = (
+    "Note: the cluster cannot tolerate the loss of a node; `objstore-node cluster status` says why."
+)
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 """The names of the problems in `cluster status` that can keep a rebalance from finishing."""
 
 
-class DataLoss(str):
-    """A message that reports unrecoverable objects. Its type tells `cluster wait` to stop, because waiting cannot help."""
+class WaitState(NamedTuple):
+    """The state of a cluster, as far as `cluster wait` is concerned."""
 
-    __slots__ = ()
-
-
-class RepairsPossible(str):
-    """An empty reason: the cluster is settled, but its repair queue is not known to be empty."""
-
-    __slots__ = ()
+    reason: str = ""
+    """Why the cluster is not settled. Empty if it is."""
+    is_data_loss: bool = False
+    """Objects are unrecoverable, so waiting cannot help."""
+    notes: tuple[str, ...] = ()
+    """What a settled cluster may still lack."""
 
 
 def wait_until_settled(
@@ -54,50 +61,74 @@ def wait_until_settled(
     config: Path | None,
     timeout_s: float | None,
     report: Callable[[str], None],
-) -> str:
-    """Poll a node until the cluster is ready, balanced and fault tolerant. Then return an empty string or `RepairsPossible`.
+    *,
+    is_balance_enough: bool = False,
+) -> WaitState:
+    """Poll a node until the cluster is ready, balanced and fault tolerant, objects are unrecoverable, or the timeout expires.
 
-    On a timeout, return the reason why the cluster is not in that state. If objects are unrecoverable, return a `DataLoss`.
+    With `is_balance_enough`, the cluster need not survive the loss of a node. Nor need it after a drain has made it too small.
     While waiting, call `report` with each new reason. Raises `StartupError` if the settings are invalid.
     """
     started_s, reported = time.monotonic(), ""
+    query = partial(_query_state, is_balance_enough=is_balance_enough)
     while True:
         try:
-            reason = dial_node(given, environ, config, _unsettled)
+            state = dial_node(given, environ, config, query)
         except (NodeUnavailable, UnknownOutcome) as error:
-            reason = error.causes[0]
+            state = WaitState(error.causes[0])
         is_late = timeout_s is not None and time.monotonic() - started_s >= timeout_s
-        if not reason or is_late or isinstance(reason, DataLoss):
-            return reason
-        if reason != reported:
-            report(reported := reason)
+        if not state.reason or is_late or state.is_data_loss:
+            return state
+        if state.reason != reported:
+            reported = state.reason
+            report(reported)
         time.sleep(_POLL_S)
 
 
-async def _unsettled(node: Client) -> str:
+async def _query_state(node: Client, *, is_balance_enough: bool) -> WaitState:
     status = await query_health(node)
     if error := status.with_severity("error"):
-        return f"{', '.join(error.nodes)} is not ready: {error.text}" if error.nodes else error.text
+        nodes = ", ".join(error.nodes)
+        return WaitState(f"{nodes} is not ready: {error.text}" if nodes else error.text)
     unknown = status.with_severity("unknown")
     if unknown or status.safety is None:
-        return unknown.text if unknown else "the node is still starting"
+        return WaitState(unknown.text if unknown else "the node is still starting")
     plan = await CHANGE.call(node, ChangeRequest(is_trial=True))
     if not plan.is_in_place:
-        move = plan.move
-        if move and move.ring_version == plan.ring_version and move.has_only_lost:
-            if status.problem(UNRECOVERABLE) or move.superseded:
-                return DataLoss(loss_advice(move))
-            return "the rebalance retries the objects that were unrecoverable"
-        if obstacle := status.problem(*_OBSTACLES):
-            return obstacle.text
-        return "the rebalance is running; `objstore-node cluster plan` shows its progress"
-    return _degraded(status, status.safety) or _outcome(status)
+        return _unbalanced(status, plan)
+    return _balanced(status, status.safety, may_be_small=is_balance_enough or plan.is_shrunk)
 
 
-def _degraded(status: HealthReport, safety: Redundancy) -> str:
-    """Return what a balanced cluster still lacks, or an empty string."""
+def _unbalanced(status: HealthReport, plan: Outlook) -> WaitState:
+    move = plan.move
+    if move and move.ring_version == plan.ring_version and move.has_only_lost:
+        if status.problem(UNRECOVERABLE) or move.superseded:
+            return WaitState(loss_advice(move), is_data_loss=True)
+        return WaitState("the rebalance retries the objects that were unrecoverable")
+    if obstacle := status.problem(*_OBSTACLES):
+        return WaitState(obstacle.text)
+    if not plan.has_shards_to_move:
+        return WaitState("; ".join(plan.unfinished))
+    return WaitState("the rebalance is running; `objstore-node cluster plan` shows its progress")
+
+
+def _balanced(status: HealthReport, safety: Redundancy, *, may_be_small: bool) -> WaitState:
     if drive := status.problem(DRIVE_HEALING):
-        return f"{drive.nodes[0]}: {drive.text}"
+        return WaitState(f"{drive.nodes[0]}: {drive.text}")
+    notes = []
+    if intolerance := _intolerance(status, safety):
+        if safety.rebuilding or safety.control_error or not may_be_small:
+            return WaitState(intolerance)
+        notes.append(_NO_TOLERANCE_NOTE)
+    if loss := status.problem(UNRECOVERABLE):
+        return WaitState(loss.text, is_data_loss=True)
+    if status.fault_tolerance is None or status.fault_tolerance.is_lower_bound:
+        notes.append(_REPAIRS_NOTE)
+    return WaitState(notes=tuple(notes))
+
+
+def _intolerance(status: HealthReport, safety: Redundancy) -> str:
+    """Return why a balanced cluster does not survive the losses that it should, or an empty string."""
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
     if not safety.is_whole:
@@ -105,11 +136,3 @@ def _degraded(status: HealthReport, safety: Redundancy) -> str:
     if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
         return "the cluster does not survive two losses yet; `objstore-node cluster status` shows what limits it"
     return ""
-
-
-def _outcome(status: HealthReport) -> str:
-    """Return the result for a cluster that leaves nothing to wait for."""
-    if loss := status.problem(UNRECOVERABLE):
-        return DataLoss(loss.text)
-    is_repaired = status.fault_tolerance is not None and not status.fault_tolerance.is_lower_bound
-    return "" if is_repaired else RepairsPossible()

@@ -32,7 +32,7 @@ class MemberPlan(NamedTuple):
     idle: Collection[NodeAddress] = ()
     """The nodes that wait for `cluster add` or are drained."""
     drained: Collection[NodeAddress] = ()
-    """Like their catalog replicas, their members stay while fewer than three others would remain."""
+    """Like their catalog replicas, the member of one of them stays as a tiebreaker if exactly two other nodes remain."""
 
     def target_size(
         self,
@@ -72,8 +72,8 @@ class MemberPlan(NamedTuple):
 
     def _size(self, members: Collection[NodeAddress], candidates: Collection[NodeAddress]) -> int:
         nodes = {*members, *candidates}.difference(self.idle)
-        reserve = sum(member in self.drained for member in members)
-        size = members_count(max(len(nodes), min(3, len(nodes) + reserve)))
+        has_tiebreaker = len(nodes) == _PAIR and any(member in self.drained for member in members)
+        size = members_count(_PAIR + 1 if has_tiebreaker else len(nodes))
         counts = self._count(nodes).values()
         avoids_majority = sum(min(count, size // 2) for count in counts) >= size
         is_fine = len(counts) < ZONES_MIN or avoids_majority or self.tolerance > 1

@@ -1,7 +1,10 @@
 """Admission of a new node to a cluster with fewer than three data nodes, where it needs no `cluster add`.
 
 Such a node becomes part of every quorum, so a join that fails must not count. The node registers as `NEW`, and admits itself
-when its etcd has caught up as a learner. A marker file tells it from a node that waits for an operator.
+when its etcd has caught up as a learner. A marker file tells it from a node that waits for an operator. An initial node of a
+converted standalone store already has a vote in etcd, and admits itself when the other initial nodes have registered.
+
+A node that holds data is never new, although the node of a standalone store has no address before its first start in a cluster.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.folder_io import in_folder
 from objstore.cluster.nodes import NEW, NodeRecord, list_nodes, record_node
+from objstore.cluster.rings import holds_data
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
@@ -43,6 +47,8 @@ class Admission:
 
     async def begin(self) -> bool:
         """Return whether this node must register as `NEW`. Call before it registers."""
+        if await holds_data(self._control, self._node):
+            return False
         nodes = await list_nodes(self._control)
         is_new = self._node not in nodes or not nodes[self._node].address
         is_new &= all(

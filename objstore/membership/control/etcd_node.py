@@ -339,8 +339,18 @@ class EtcdNode:
         self.wake()
         with suppress(TimeoutError):
             async with asyncio.timeout(_ADMISSION_S):
-                while await self.awaits_admission() and not self.notice():  # noqa: ASYNC110
+                while await self.awaits_admission() and not self.notice():
+                    if self.is_serving and self._have_all_registered():
+                        break
                     await asyncio.sleep(0.1)
+        if self.is_serving and await self.awaits_admission():
+            # Only a learner admits its node. This member has had a vote since the bootstrap.
+            with suppress(Unavailable):
+                await self.admit()
+
+    def _have_all_registered(self) -> bool:
+        registered = {record.address for record in self._peers.roster.records}
+        return registered.issuperset(self._peers.addresses)
 
     async def remove_abandoned_learners(self) -> None:
         """Raises `Unavailable`."""

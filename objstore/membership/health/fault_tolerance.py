@@ -15,7 +15,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.ring_builder import PlacementError, ReplicaRule
-from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
+from objstore.cluster.rings import DATA_RINGS, read_rings, rings_in_use
 from objstore.cluster.tolerance import (
     DRIVES_MIN,
     can_lose_two_drives,
@@ -25,13 +25,14 @@ from objstore.cluster.tolerance import (
     store_tolerance,
 )
 from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.membership.health.drawbacks import last_change_drawbacks
 from objstore.membership.health.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit
 from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Extent
-from objstore.placement import Ring, count_domains
+from objstore.placement import Ring, count_domains, count_nodes
 from objstore.replication.data_rings import DataRings, RingChange, update_ring, wanted_ring
 from objstore.replication.goals import TWO_NODES
 from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN
@@ -107,7 +108,7 @@ class ToleranceHandler:
         """Survey the store. The replicas and drives of a node that does not respond count as lost."""
         survey = await self.survey()
         known = await read_rings(self.control, DATA_RINGS)
-        rings = await self._rings_in_use(known)
+        rings = await rings_in_use(self.control, known)
         places = await self._places(rings)
         online = [
             slot
@@ -141,6 +142,11 @@ class ToleranceHandler:
         scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
+        drawbacks: Sequence[str] = ()
+        if self.domain == "nodes" and not only_drives:
+            drawbacks = await last_change_drawbacks(
+                self.control, await read_rings(self.control, DATA_RINGS)
+            )
         return FaultTolerance(
             tolerance=tolerance,
             data=(ring.goal or TWO_NODES) if self.domain == "nodes" else None,
@@ -156,6 +162,7 @@ class ToleranceHandler:
                 *_quorum_notes(no_data_loss.drives),
                 *(() if only_drives else await asyncio.to_thread(_goal_notes, ring)),
                 *_drive_notes(ring),
+                *drawbacks,
             ),
         )
 
@@ -265,15 +272,6 @@ class ToleranceHandler:
         places = await self._places([ring])
         return len({places[m.drive].node for m in ring.members if not m.is_draining})
 
-    async def _rings_in_use(self, rings: Mapping[int, Ring]) -> list[Ring]:
-        """Return the last balanced data ring and all later ones."""
-        in_use: list[Ring] = []
-        for version in sorted(rings, reverse=True):
-            in_use.insert(0, rings[version])
-            if await is_balanced(self.control, version):
-                break
-        return in_use
-
     async def _places(self, rings: Sequence[Ring]) -> Mapping[DriveId, Place]:
         members = {member.drive: member for ring in rings for member in ring.members}
         if self.domain != "nodes":
@@ -341,7 +339,7 @@ def _quorum_notes(kept: LossLimit) -> Iterator[str]:
 
 
 def _goal_notes(ring: Ring) -> list[str]:
-    if not ring.goal:
+    if not ring.goal or count_nodes(ring.members) == 1:
         return []
     notes = []
     if layout_limit(ring, "drive_after_node") < FURTHER_DRIVES[ring.goal]:

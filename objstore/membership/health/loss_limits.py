@@ -209,7 +209,8 @@ def _anywhere(state: StoreState, *, is_complete: bool) -> Iterator[Quorum]:
     used = {m.drive for ring in state.rings for m in ring.members if not m.is_draining}
     used.intersection_update(member.drive for member in state.rings[-1].members)
     for ring in state.rings:
-        has_nodes = len({state.places[member.drive].node for member in ring.members}) > 1
+        active = [member for member in ring.members if not member.is_draining]
+        has_nodes = len({state.places[member.drive].node for member in active}) > 1
         domains: dict[str, list[DriveId]] = {}
         for drive in sorted(used, key=lambda drive: (drive in state.intact, drive)):
             domains.setdefault(state.places[drive].node if has_nodes else drive, []).append(drive)

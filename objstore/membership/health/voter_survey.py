@@ -143,6 +143,10 @@ class ClusterSurvey:
             voters.append(Voters("etcd", 1, (), (), holds_data=False))
         return Survey(voters, queue, cut_off, error, len(statuses[self.replication.node_id].led))
 
+    async def leader_reports(self) -> _Led:
+        """Return the voters of each catalog partition that has a leader."""
+        return await _completed(await self._led(), self._led)
+
     async def _led(self) -> _Led:
         return led_in(await self.replication.collect())
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence, Sized
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
@@ -14,7 +14,7 @@ from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.cluster.rings import METADATA_RINGS
 from objstore.drives.directories import DataDirectories
 from objstore.membership.local.drive_rollback import rebuild_if_rolled_back, register_acknowledged
 from objstore.membership.local.packing_level import grant_on_request, initial_permit
@@ -23,6 +23,7 @@ from objstore.metadata.nodes.bootstrap import FOUNDED, nodes_without_replicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
+from objstore.replication.publishing import RingPostponed, publish_ring
 from objstore.rpc.client import RemoteNode
 from objstore.tasks import supervised
 
@@ -110,7 +111,8 @@ def publisher(others: Sized) -> Callable[[ControlStore], Coroutine[None, None, N
         if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
             return  # The nodes of the first ring are still creating its replicas.
         decide = partial(cluster_metadata_ring, control, listed_count=1 + len(others))
-        await publish_ring(control, METADATA_RINGS, decide)
+        with suppress(RingPostponed):  # The next admission changes the revision.
+            await publish_ring(control, METADATA_RINGS, decide)
         checked = inputs
 
     return publish

@@ -37,6 +37,7 @@ from objstore.cluster.nodes import (
     record_node,
     record_role,
 )
+from objstore.cluster.rings import holds_data
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings, Settings
 from objstore.drives.control_mirror import FOLDER
@@ -309,13 +310,17 @@ async def record_address(
 ) -> None:
     """Record a node's address and zone, so that the other nodes connect to it.
 
-    A new node waits for `cluster add` if the store has data on enough nodes, unless it replaces one (`is_known`).
+    A new node waits for `cluster add` if the store has data on enough nodes, unless it replaces one (`is_known`). A node that
+    holds data never waits. Release 0.5.0 recorded the first node of a converted store as `NEW`, which this corrects.
     """
+    has_data = await holds_data(control, node)
     waits = not is_known and (is_held or await _has_enough(control))
 
     def is_there(record: NodeRecord) -> NodeRecord:
         zone = Zone(cluster.zone) if cluster.zone else record.zone
         out = NEW if waits and not record.address else record.out
+        if has_data and out == NEW:
+            out = ""
         return msgspec.structs.replace(record, address=own_node(cluster), zone=zone, out=out)
 
     await record_node(control, node, is_there)

@@ -2,41 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from objstore.cluster.nodes import ABSENT, DRAINED, NEW, REMOVED, STORAGE, NodeRecord
+from objstore.cluster.nodes import ABSENT, DRAINED, NEW, STORAGE, NodeRecord
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.tolerance import count_data_nodes, domains_needed
 from objstore.membership.health.diagnosis import Problem
+from objstore.membership.health.drawbacks import Rings, planned_drawbacks
+from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument
-from objstore.model.names import NodeId
-from objstore.model.plural import counted
+from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import Ring
-from objstore.replication.quorums import layout_limit
+from objstore.replication.quorums import Place, ring_quorums, stored_schemes
 
 __all__ = [
     "change_warnings",
     "idle_nodes",
     "offline_nodes",
     "require_catalog_quorum",
+    "require_other_copies",
     "require_tolerance",
 ]
 
 _IDLE: Final = {
     NEW: "has joined and stores no data yet. Run `objstore-node cluster add {0}` to rebalance data to it.",
-    DRAINED: "is drained. When `objstore-node cluster wait` returns, stop and remove it; `cluster add {0}` undoes the drain.",
+    DRAINED: "is drained. When `objstore-node cluster wait` returns, stop it and run `objstore-node cluster remove {0}`; "
+    "`cluster add {0}` undoes the drain.",
     ABSENT: "was offline too long, so its data is rebuilt on the other nodes. "
     "Start it, or run `objstore-node cluster remove {0}`.",
 }
 _UNTESTED: Final = (
     "has joined and stores no data yet. It admits itself when its etcd works. "
     "If it shows no etcd problem and keeps waiting, run `objstore-node cluster add {0}`."
-)
-_LAST_PAIR: Final = (
-    "is drained, but the only data node still needs its copy of the catalog. When the rebalance has ended and "
-    "`objstore-node cluster check` passes, stop it and run `objstore-node cluster recover --without {0}`; "
-    "`cluster add {0}` undoes the drain."
 )
 _PAIR: Final = 2
 
@@ -48,29 +46,60 @@ def offline_nodes(records: Sequence[NodeRecord], views: Sequence[NodeView]) -> d
 
 
 def require_catalog_quorum(
-    catalog_ring: Ring | None, removed: Collection[NodeId], offline: dict[NodeId, str]
+    catalog_rings: Sequence[Ring],
+    led: Mapping[PartitionId, Holders],
+    removed: NodeRecord,
+    offline: Mapping[NodeId, str],
 ) -> None:
     """Refuse to remove a node that a partition needs for its quorum: only a quorum can replace a replica.
 
-    Raises `InvalidArgument`.
+    `catalog_rings` are all metadata rings, the newest last, and `led` has the reports of the leaders. Raises `InvalidArgument`.
     """
-    if catalog_ring is None:
+    if not catalog_rings:
         return
+    newest = catalog_rings[-1]
+    node_of: dict[str, NodeId] = {m.drive: m.node for ring in catalog_rings for m in ring.members}
+    missing = {**offline, removed.node_id: removed.address}
+    has_left_ring = removed.out == DRAINED and all(
+        m.node != removed.node_id for m in newest.members
+    )
     stuck: list[set[NodeId]] = []
-    for row in catalog_ring.rows():
-        voters = [catalog_ring.members[index].node for index in row]  # A node may have several.
-        silent = offline.keys() & voters
-        if 2 * sum(node in silent for node in voters) >= len(row) and not silent.isdisjoint(
-            removed
-        ):
-            stuck.append(silent)
+    for partition in map(PartitionId, range(newest.partitions_count)):
+        if partition not in led and has_left_ring:
+            # The ring shows where the replicas should be. Without a leader, nothing shows that they have arrived.
+            stuck.append({removed.node_id})
+            continue
+        replicas = led[partition].voters if partition in led else newest.homes(partition)
+        voters = [
+            node_of.get(replica, NodeId("")) for replica in replicas
+        ]  # A node may have several.
+        silent = [node for node in voters if node in missing]
+        if 2 * len(silent) >= len(voters) and removed.node_id in silent:
+            stuck.append(set(silent))
     if stuck:
-        needed = sorted({offline[node] for nodes in stuck for node in nodes})
-        without = " --without ".join(sorted(offline.values()))
+        needed = sorted({missing[node] for nodes in stuck for node in nodes})
+        without = " --without ".join(sorted(offline.values()) or needed)
         raise InvalidArgument(
             f"{len(stuck)} catalog partitions have no quorum without {' and '.join(needed)}, and a removal would not restore it. "
             f"Start a missing node first. If they are lost, run `objstore-node cluster recover --without {without}`"
         )
+
+
+def require_other_copies(
+    data_rings: Sequence[Ring], drained: NodeRecord, remaining: Collection[DriveId]
+) -> None:
+    """Refuse to remove a drained node while an object may need its shards. Raises `InvalidArgument`.
+
+    `data_rings` may have placed existing data, and the drives in `remaining` stay in the cluster.
+    """
+    places = {drive: Place(drive) for drive in remaining}
+    for ring in data_rings:
+        if not all(quorum.is_met for quorum in ring_quorums(ring, stored_schemes(ring), places)):
+            raise InvalidArgument(
+                f"the drain of {drained.address} has not finished, and some objects cannot be read without that node. Start it, "
+                "and run `objstore-node cluster wait`. If it is lost, give those objects up: run "
+                f"`objstore-node cluster add {drained.address}`, and then repeat this command"
+            )
 
 
 def require_tolerance(
@@ -85,24 +114,10 @@ def require_tolerance(
         )
 
 
-def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> Iterator[str]:
-    """Yield what is dangerous about a change of the data ring."""
-    if after is before:
-        return
-    old, new = (layout_limit(ring, "node") for ring in (before, after))
-    if new < old:
-        yield (
-            f"this lowers the redundancy: data survives the loss of {counted(new, 'node')} "
-            f"instead of {old}. To keep it, add another node first."
-        )
-    elif before.goal:
-        old, new = (layout_limit(ring, "drive_after_node") for ring in (before, after))
-        if new < old:
-            yield (
-                f"this lowers the redundancy: after the loss of a node, data survives {counted(new, 'further drive')} "
-                f"instead of {old}. To keep it, add another node first."
-            )
-    receivers = {member.node for member in after.members if not member.is_draining}
+def change_warnings(before: Rings, after: Rings, offline: Mapping[NodeId, str]) -> Iterator[str]:
+    """Yield what is dangerous about a change of the rings."""
+    yield from planned_drawbacks(before, after)
+    receivers = {member.node for member in after.data.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):
         yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."
 
@@ -111,8 +126,6 @@ def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:
     texts = dict(_IDLE)
     if sum(record.is_data_node for record in records) <= _PAIR:
         texts[NEW] = _UNTESTED
-    if sum(record.has_drives and record.out not in {NEW, REMOVED} for record in records) == _PAIR:
-        texts[DRAINED] = _LAST_PAIR
     for record in records:
         if STORAGE in record.roles and record.out in texts:
             text = f"this node {texts[record.out].format(record.address)}"

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -17,10 +16,16 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
-from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
+from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError
-from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, is_balanced, newest_ring, read_rings
+from objstore.cluster.rings import (
+    DATA_RINGS,
+    METADATA_RINGS,
+    is_balanced,
+    read_rings,
+    rings_in_use,
+)
 from objstore.cluster.tolerance import read_tolerance
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
@@ -30,18 +35,28 @@ from objstore.jobs.rebalance_progress import (
     set_throttle,
 )
 from objstore.membership.health.diagnosis import Problem
+from objstore.membership.health.drawbacks import Rings, last_change_drawbacks
 from objstore.membership.nodes.change_risks import (
     change_warnings,
     idle_nodes,
     offline_nodes,
     require_catalog_quorum,
+    require_other_copies,
     require_tolerance,
 )
+from objstore.membership.nodes.progress import (
+    ChangeProgress,
+    EtcdMembers,
+    is_shrunk,
+    record_shrinking,
+    tiebreakers,
+)
+from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme
-from objstore.placement import Ring
-from objstore.replication.data_rings import RingChange, open_rings, wanted_ring
+from objstore.placement import Ring, count_nodes
+from objstore.replication.data_rings import open_rings
 from objstore.replication.placement_report import PlacementReport, placement_report
 from objstore.replication.quorums import layout_limit
 from objstore.replication.scheme import describe_ring, schemes_of
@@ -63,7 +78,7 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
     drain: str = ""
     """A node that is to give its data away."""
     is_gone: bool = False
-    """The node to drain will not come back; one that answers is refused."""
+    """The node to drain will not come back; one that answers is refused, unless its drain has finished."""
     pace: int = -1
     """How many hundredths of the time moves may take; below zero it stays."""
     is_trial: bool = False
@@ -90,7 +105,7 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     ring_version: int
     """The newest one."""
     is_in_place: bool
-    """All data is where that ring has it."""
+    """The shards, the catalog replicas and the etcd members are where the current nodes call for them."""
     moves_bytes: int
     """Bytes to be copied because of this change."""
     takes_s: int
@@ -107,7 +122,21 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     placement: PlacementReport = PlacementReport()
     """The usable capacity, and the effect of losing a zone."""
     warnings: tuple[str, ...] = ()
-    """The risks of this change."""
+    """The risks of this change. Without a change, the drawbacks of the last one."""
+    unfinished: tuple[str, ...] = ()
+    """What has yet to happen before `is_in_place`, apart from moving shards."""
+    are_shards_in_place: bool = False
+    """The rebalance to the newest data ring has ended. Older releases report this as `is_in_place`."""
+    catalog_partitions_left: int = 0
+    """The number of catalog partitions whose replicas have yet to move."""
+    tiebreakers: tuple[str, ...] = ()
+    """The drained nodes that keep catalog replicas until they are removed, because too few other nodes remain."""
+    is_shrunk: bool = False
+    """An operator's drain has left too few nodes to survive the loss of one."""
+
+    @property
+    def has_shards_to_move(self) -> bool:
+        return not (self.are_shards_in_place or self.is_in_place)
 
 
 CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
@@ -121,22 +150,23 @@ class RingChanges:
         control: ControlStore,
         views: Callable[[], Sequence[NodeView]],
         stored_bytes: Callable[[], Awaitable[int]],
-        forget_etcd: Callable[[str], Awaitable[tuple[str, ...]]] | None = None,
+        leader_reports: Callable[[], Awaitable[Mapping[PartitionId, Holders]]],
+        etcd: EtcdMembers | None = None,
         *,
         is_reduced: bool = False,
-        etcd_nodes: Callable[[], Awaitable[Collection[str]]] | None = None,
     ) -> None:
         """`views` returns the state of all nodes, and `stored_bytes` the size of all buckets.
 
-        For the managed etcd, `forget_etcd` removes the member at an address and returns the others, and `etcd_nodes` returns the
-        addresses of the members. `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
+        `leader_reports` returns the voters of each catalog partition that has a leader. `etcd` is None for an external etcd.
+        `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
         """
         self._control = control
         self._views = views
         self._stored_bytes = stored_bytes
-        self._forget_etcd = forget_etcd
+        self._leader_reports = leader_reports
+        self._etcd = etcd
         self._is_reduced = is_reduced
-        self._etcd_nodes = etcd_nodes
+        self._progress = ChangeProgress(control, views, leader_reports, etcd)
 
     def register(self, router: Router) -> None:
         router.register(CHANGE, self.carry_out)
@@ -148,71 +178,112 @@ class RingChanges:
         """
         records = tuple((await list_nodes(self._control)).values())
         drained = _named(request.drain, records)
-        offline = offline_nodes(records, self._views())
-        if request.is_gone:
-            self._refuse_alive(drained)
-            catalog_ring = await newest_ring(self._control, METADATA_RINGS)
-            require_catalog_quorum(catalog_ring, drained, offline)
         added = _named(request.add, records)
         out = REMOVED if request.is_gone else DRAINED
         change = partial(_changed, added=added, drained=drained, out=out)
-        holding = [record for record in records if STORAGE in record.roles]
+        named = [record for record in records if record.node_id in added | drained]
+        for record in named:
+            if change(record).out == REMOVED:
+                await self._require_removable(record, records)
+        holding = [record for record in records if record.is_storage]
         if all(change(record).out for record in holding):
             raise InvalidArgument("this change would leave no node that stores data")
         require_tolerance(await read_tolerance(self._control), holding, [*map(change, holding)])
-        rings = await read_rings(self._control, DATA_RINGS)
-        before = rings[max(rings)]
+        before = await self._progress.current_rings()
         try:
-            after = await wanted_ring(self._control, before, RingChange(node=change)) or before
+            after = await self._progress.wanted_rings(before, change)
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
-        moves_bytes = 0 if after is before else self._moved_bytes(before, after, await self._size())
-        version = before.version if request.is_trial else after.version
         etcd: tuple[str, ...] = ()
         if not request.is_trial:
-            named = [record for record in records if record.node_id in added | drained]
             # A client that disconnects cancels this handler, which must not leave half of a change.
             etcd = await asyncio.shield(self._apply(request, named, change))
+        outlook = await self._outlook(before, after, [*map(change, records)], is_change=bool(named))
+        return msgspec.structs.replace(outlook, etcd=etcd)
+
+    async def _outlook(
+        self, before: Rings, after: Rings, records: Sequence[NodeRecord], *, is_change: bool
+    ) -> Outlook:
+        """Describe the layout `after`, which has the node `records`, and the progress of the changes that are stored."""
+        rings = await read_rings(self._control, DATA_RINGS)
         nodes = await nodes_of(self._control, slot_of)
-        shares = _shares(after, nodes)
+        shares = _shares(after.data, nodes)
         listed = {view.address for view in self._views()}
         pace = await read_throttle(self._control)
-        scheme = self._scheme(after)
+        scheme = self._scheme(after.data)
+        moves_bytes = 0
+        if after.data is not before.data:
+            moves_bytes = self._moved_bytes(before.data, after.data, await self._size())
+        if after.data is not before.data or (is_change and after != before):
+            offline = offline_nodes(records, self._views())
+            warnings = await asyncio.to_thread(list, change_warnings(before, after, offline))
+        else:
+            warnings = await last_change_drawbacks(self._control, rings)
+        progress = await self._progress.measure()
         return Outlook(
-            scheme=describe_ring(after, "nodes", is_reduced=self._is_reduced),
+            scheme=describe_ring(after.data, "nodes", is_reduced=self._is_reduced),
             nodes=tuple(
                 HoldingNode(
                     address=record.address,
                     node_id=record.node_id,
-                    out=change(record).out,
+                    out=record.out,
                     share=shares[record.node_id] / sum(shares.values()),
                 )
-                for record in holding
-                if record.address in listed or shares[record.node_id]
+                for record in records
+                if record.is_storage and (record.address in listed or shares[record.node_id])
             ),
-            ring_version=version,
-            is_in_place=await is_balanced(self._control, version),
+            ring_version=max(rings),
+            is_in_place=progress.is_in_place,
             moves_bytes=moves_bytes,
             takes_s=round(moves_bytes / _BYTES_A_SECOND * 100 / max(pace, 1)),
             pace=pace,
             move=await read_progress(self._control),
-            etcd=etcd,
             shards=f"{scheme.k}+{scheme.m}",
-            losses_max=await self._losses_max(rings, nodes),
-            placement=await self._placement(after),
-            warnings=tuple(change_warnings(before, after, offline)),
+            losses_max=await self._losses_max(rings),
+            placement=await self._placement(after.data),
+            warnings=tuple(warnings),
+            unfinished=progress.unfinished,
+            are_shards_in_place=progress.are_shards_in_place,
+            catalog_partitions_left=progress.catalog_partitions_left,
+            tiebreakers=tuple(tiebreakers(records, after.catalog)) if after.catalog else (),
+            is_shrunk=await is_shrunk(self._control, records),
         )
 
     async def _placement(self, ring: Ring) -> PlacementReport:
         """Without an answer from etcd, the report leaves out the zones of its members."""
         members: Collection[str] = ()
-        if self._etcd_nodes is not None and len({member.zone for member in ring.members}) > 1:
-            with suppress(TimeoutError, ObjstoreError):
-                async with asyncio.timeout(_LOOKUP_S):
-                    members = await self._etcd_nodes()
+        if len({member.zone for member in ring.members}) > 1:
+            members = await self._progress.etcd_nodes() or ()
         return await placement_report(
             self._control, ring, is_reduced=self._is_reduced, etcd_addresses=members
         )
+
+    async def _require_removable(self, node: NodeRecord, records: Sequence[NodeRecord]) -> None:
+        """Raise `InvalidArgument` if the cluster still needs a node."""
+        views = self._views()
+        if any(view.node_id == node.node_id and view.state in {"self", "alive"} for view in views):
+            await self._require_drained(node)
+        catalog_rings = list((await read_rings(self._control, METADATA_RINGS)).values())
+        if catalog_rings:
+            offline = offline_nodes(records, views)
+            require_catalog_quorum(catalog_rings, await self._leader_reports(), node, offline)
+        if node.out == DRAINED:
+            gone = {node.node_id, *(record.node_id for record in records if record.out == REMOVED)}
+            owners = await nodes_of(self._control, slot_of)
+            remaining = [slot for slot, owner in owners.items() if owner not in gone]
+            in_use = await rings_in_use(self._control, await read_rings(self._control, DATA_RINGS))
+            await asyncio.to_thread(require_other_copies, in_use, node, remaining)
+
+    async def _require_drained(self, running: NodeRecord) -> None:
+        if running.out not in {DRAINED, REMOVED}:
+            raise InvalidArgument(
+                f"{running.address} is still running: drain it first, then stop and remove it"
+            )
+        if running.out == DRAINED and not (await self._progress.measure()).is_in_place:
+            raise InvalidArgument(
+                f"{running.address} is still running, and its drain has not finished: "
+                "run `objstore-node cluster wait`, and then repeat this command"
+            )
 
     async def _apply(
         self,
@@ -222,15 +293,18 @@ class RingChanges:
     ) -> tuple[str, ...]:
         """Store the change and publish the next ring. Return the remaining etcd members after a removal."""
         etcd: tuple[str, ...] = ()
-        for record in records:
-            if change(record).out == REMOVED and self._forget_etcd is not None:
-                etcd = await self._forget_etcd(record.address)
+        removed = [record for record in records if change(record).out == REMOVED]
+        if self._etcd is not None:
+            for record in removed:
+                etcd = await self._etcd.remove(record.address)
         try:
             if request.pace >= 0:
                 await set_throttle(self._control, min(request.pace, 100))
+            if any(record.out == DRAINED for record in removed):
+                await record_shrinking(self._control)
             for record in records:
                 await record_node(self._control, record.node_id, change)
-            await open_rings(self._control, ())
+            await open_rings(self._control, (), is_final=bool(request.add or request.drain))
         except (InvalidArgument, PlacementError) as error:
             raise Unavailable(
                 f"the change is stored, but no ring was published: {error}"
@@ -259,24 +333,16 @@ class RingChanges:
         progress = await read_progress(self._control)
         return obstacle(progress, version, await read_throttle(self._control))
 
-    def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
-        for view in self._views():
-            if view.node_id in nodes and view.state in {"self", "alive"}:
-                raise InvalidArgument(
-                    f"{view.address} is still running: drain it first, then stop and remove it"
-                )
-
-    async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:
-        """Return what all rings promise by which some data is still kept."""
-        losses_max = []
-        for version in sorted(rings, reverse=True):
-            ring = rings[version]
-            has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
-            limit = await asyncio.to_thread(layout_limit, ring, "node", is_reduced=self._is_reduced)
-            losses_max.append(limit if has_several else 0)
-            if await is_balanced(self._control, version):
-                break
-        return min(losses_max)
+    async def _losses_max(self, rings: Mapping[int, Ring]) -> int:
+        """Return how many nodes can be lost under every ring that may have placed existing data."""
+        limits = []
+        for ring in await rings_in_use(self._control, rings):
+            if count_nodes(ring.members) == 1:
+                return 0
+            limits.append(
+                await asyncio.to_thread(layout_limit, ring, "node", is_reduced=self._is_reduced)
+            )
+        return min(limits)
 
     def _scheme(self, ring: Ring) -> Scheme:
         """Return how new data is kept, where nobody says otherwise."""

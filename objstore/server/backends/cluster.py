@@ -161,19 +161,19 @@ class ClusterBackend(Backend):
         peers.router.register(PHYSICAL, self.space_meter.local)
         peers.router.register(SPACE, space)
 
+        survey = self._serve_tolerance()
         self.changes = RingChanges(
             self.control,
             peers.views,
             stored_bytes,
-            None if self.etcd.membership is None else self.etcd.membership.remove,
+            survey.leader_reports,
+            self.etcd.membership,
             is_reduced=self.settings.s3.is_reduced,
-            etcd_nodes=None if self.etcd.membership is None else self.etcd.membership.addresses,
         )
         check = ClusterCheck(
             self.node, self.drives, self.rings, self.directories, peers, bucket_names, self.control
         )
         check.register(peers.router)
-        self._serve_tolerance()
         _add_offline_notice(path.readiness, self.inventory)
         self.drive_mark_out = DriveMarkOutJob(
             self.inventory, self.drives, self.clock, self.is_catalog_balanced
@@ -189,7 +189,7 @@ class ClusterBackend(Backend):
         register_policy_warnings(peers.router, self.control, gateway.registry)
         gather_from_nodes(peers.router, gateway.refused, peers.others)
 
-    def _serve_tolerance(self) -> None:
+    def _serve_tolerance(self) -> ClusterSurvey:
         async def mirror_copies() -> int:
             return MIRROR_COPIES if await self.etcd.rebuild.is_possible() else 0
 
@@ -212,6 +212,7 @@ class ClusterBackend(Backend):
         self.peers.router.register(FAULT_TOLERANCE, lambda _: self.tolerance.report())
         self.redundancy = RedundancyHandler(self.tolerance, self.etcd.node.missing)
         self.redundancy.register(self.peers.router)
+        return survey
 
     def tolerance_handler(self) -> ToleranceHandler:
         return self.tolerance

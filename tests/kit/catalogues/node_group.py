@@ -12,7 +12,7 @@ import pytest
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import Change, ControlStore
-from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata import partitioning
 from objstore.metadata.coordinator import driver
@@ -25,6 +25,7 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import Member, Ring, assign
+from objstore.replication.publishing import publish_ring
 from objstore.rpc.client import Buffer, RemoteNode
 from objstore.rpc.router import Router
 from tests.kit.fakes.memory_etcd import MemoryEtcd

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,12 +12,13 @@ from objstore.cli.cluster.changes import plan_lines
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, publish_ring
+from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS
 from objstore.jobs.rebalance_progress import MoveProgress, note_progress
 from objstore.membership.nodes.changes import ChangeRequest, RingChanges
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings, read_rings
+from objstore.replication.publishing import publish_ring
 from tests.unit.membership.conftest import add_node, address_of
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
@@ -28,7 +30,7 @@ async def stored_bytes():
     return STORED_BYTES
 
 
-def changes(control, *, count=6, down=(), forget_etcd=None, is_reduced=False):
+def changes(control, *, count=6, down=(), forget_etcd=None, members=(), led=None, is_reduced=False):
     """Return what a node answers with that sees the others of its list so."""
     views = [
         NodeView(
@@ -38,7 +40,11 @@ def changes(control, *, count=6, down=(), forget_etcd=None, is_reduced=False):
         )
         for number in range(count)
     ]
-    return RingChanges(control, lambda: views, stored_bytes, forget_etcd, is_reduced=is_reduced)
+    etcd = forget_etcd and SimpleNamespace(
+        remove=forget_etcd, addresses=partial(asyncio.sleep, 0, members)
+    )
+    reports = partial(asyncio.sleep, 0, led or {})
+    return RingChanges(control, lambda: views, stored_bytes, reports, etcd, is_reduced=is_reduced)
 
 
 def shares(outlook):
@@ -94,7 +100,7 @@ def test_a_node_can_be_removed_while_the_catalog_is_unavailable(play) -> None:
         raise Unavailable("no quorum")
 
     async def scenario(control):
-        handler = RingChanges(control, list, unavailable)
+        handler = RingChanges(control, list, unavailable, partial(asyncio.sleep, 0, {}))
         outlook = await handler.carry_out(ChangeRequest(drain="n3", is_gone=True))
         assert shares(outlook).get("n3", 0) == 0
 

@@ -9,10 +9,11 @@ import msgspec
 import pytest
 
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.nodes import DRAINED, REMOVED, record_node
+from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, newest_ring, publish_ring
+from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, newest_ring
 from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.membership.health.drawbacks import Rings
 from objstore.membership.health.fault_tolerance import ToleranceHandler
 from objstore.membership.health.redundancy import SAFETY, Redundancy, RedundancyHandler, line_of
 from objstore.membership.health.voter_survey import ClusterSurvey
@@ -24,6 +25,7 @@ from objstore.placement import Member, Ring
 from objstore.replication import data_rings, layouts
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
 from objstore.replication.locations import located
+from objstore.replication.publishing import publish_ring
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.router_client import RouterClient, router_with
@@ -317,9 +319,10 @@ def test_a_dead_drive_and_a_short_repair_queue_leave_a_node_to_spare(play):
 def test_a_removal_counts_every_catalog_replica_of_the_offline_nodes():
     members = tuple(Member(f"d{number}", node, "zone") for number, node in enumerate("aabbc"))
     ring = Ring(1, 1, 5, members, b"".join(number.to_bytes(2, "little") for number in range(5)))
-    require_catalog_quorum(ring, ["a"], {"a": "a:1"})
+    node = NodeRecord("a", "a:1")
+    require_catalog_quorum([ring], {}, node, {"a": "a:1"})
     with pytest.raises(InvalidArgument, match="no quorum without a:1 and c:1"):
-        require_catalog_quorum(ring, ["a"], {"a": "a:1", "c": "c:1"})
+        require_catalog_quorum([ring], {}, node, {"a": "a:1", "c": "c:1"})
 
 
 def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
@@ -328,7 +331,8 @@ def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
         before = (await cluster.add_drives(3, "node+drive")).current
         await record_node(control, "n3", partial(msgspec.structs.replace, out=REMOVED))
         await update_ring(control)
-        (warning,) = change_warnings(before, (await cluster.balance()).current, {})
+        after = (await cluster.balance()).current
+        (warning,) = change_warnings(Rings(before, None), Rings(after, None), {})
         assert "after the loss of a node, data survives 0 further drives instead of 1" in warning
         assert (
             "`objstore-node tolerance --survive node+drive`"

@@ -6,10 +6,11 @@ from functools import partial
 from types import SimpleNamespace
 
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.cluster.rings import METADATA_RINGS
 from objstore.membership.health.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.placement import METADATA_PARTITIONS
+from objstore.replication.publishing import publish_ring
 
 DRIVES = ("d0", "d1", "d2")
 
