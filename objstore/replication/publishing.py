@@ -114,13 +114,22 @@ async def require_safe(
     if not is_final and len(before) < _FULL_CLUSTER:
         # The catalog follows the data, so it does not wait if the data ring already has these nodes.
         data_ring = await newest_ring(control, DATA_RINGS) or newest
-        _require_complete(ring, records, after - before - _nodes_in(data_ring, owners))
+        newcomers = after - before - _nodes_in(data_ring, owners)
+        _require_complete(ring, records, newcomers, after)
 
 
 def _require_complete(
-    ring: Ring, records: Mapping[NodeId, NodeRecord], newcomers: Collection[NodeId]
+    ring: Ring,
+    records: Mapping[NodeId, NodeRecord],
+    newcomers: Collection[NodeId],
+    included: Collection[NodeId],
 ) -> None:
-    joining = sorted(one.address for one in records.values() if one.has_drives and one.out == NEW)
+    """Raise `RingPostponed` if a ring with `newcomers` lacks a node that is joining, or was admitted after the ring was built."""
+    joining = sorted(
+        record.address or "another node"
+        for node, record in records.items()
+        if record.is_storage and record.out in {"", NEW} and node not in included
+    )
     if not (newcomers and joining):
         return
     waiting = sorted(records[node].address for node in newcomers if node in records)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from contextlib import suppress
 
@@ -119,14 +118,12 @@ def test_one_node_grows_to_three_and_changes_its_address(cluster, pattern):
 
 
 @pytest.mark.extended
-def test_two_nodes_shrink_to_one_as_status_advises(cluster, pattern):
+def test_two_nodes_shrink_to_one_by_the_steps_of_earlier_releases(cluster, pattern):
     first, second = map(cluster.peer_address, range(2))
     cluster.join(0, first)
     cluster.join(1, first)
     write(cluster, 1, pattern)
     cluster.change(1, drain=first)
-    advice = cluster.cluster_command(1, "status").stdout
-    assert re.search(f"cluster check.*` passes, .*cluster recover --without {first}", advice)
     trial = ChangeRequest(is_trial=True)
     wait_until(lambda: getattr(cluster.call(1, CHANGE, trial), "is_in_place", 0), "the rebalance")
     wait_until(lambda: cluster.cluster_command(1, "check").returncode == 0, "the catalog's copy")

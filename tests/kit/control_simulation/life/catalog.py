@@ -19,7 +19,7 @@ import apsw
 from objstore.cluster.control.keys import FOUNDED, STORES
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import local_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.metadata.coordinator.driver import CoordinatorJob
@@ -34,6 +34,7 @@ from objstore.metadata.replicas.plan import keeps_quorum, matches_target, next_c
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId, PartitionId
+from objstore.replication.publishing import publish_ring
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
 from objstore.tasks import supervise
