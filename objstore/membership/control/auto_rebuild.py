@@ -1,6 +1,7 @@
 """The automatic rebuild of etcd, after failed drives have taken the majority of its members.
 
-With drive tolerance 2, a cluster must keep working without any two drives, but three or four nodes have only three members. So
+With drive tolerance 2, a cluster must keep working without any two drives, but three or four nodes have only three members. A
+cluster of one or two nodes has a single member, but must keep working without a drive, as a standalone server does. So
 each node collects evidence while etcd is down, `rebuild_rules.decide` judges it, and the chosen node runs `rebuild`.
 """
 
@@ -25,11 +26,13 @@ from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.rings import DATA_RINGS, newest_ring
 from objstore.cluster.tolerance import read_drive_tolerance
+from objstore.drives.startup_plan import REPLICATED_MIN
 from objstore.membership.control.etcd_node import PART, EtcdNode
 from objstore.membership.control.rebuild import Recovery
 from objstore.membership.control.rebuild_rules import EtcdView, Evidence, decide
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.plural import counted
+from objstore.placement import Ring, active_drives, count_nodes
 from objstore.rpc.method import Method
 from objstore.rpc.router import is_unknown_method
 from objstore.tasks import Pacer
@@ -44,6 +47,8 @@ _ALERT_S: Final = 60.0
 """How long a node keeps checking etcd after its member has lost its drive, although its mirror seems connected."""
 _PROBE_S: Final = 1.0
 _RETRY_S: Final = 2.0
+_THREE_MEMBERS: Final = 3
+"""With fewer nodes than this, etcd does not survive the loss of one member."""
 _WAITS: Final = (
     "etcd has lost its majority, and is not rebuilt without {}, whose drives may have newer changes: "
     "start the nodes that are offline or have empty directories with their original drives. "
@@ -54,10 +59,15 @@ _log = structlog.get_logger("objstore.cluster")
 
 
 class RebuildSetting:
-    """Whether the nodes rebuild etcd by themselves. They do once the data ring has drive tolerance 2."""
+    """Whether the nodes rebuild etcd by themselves. They never do if the operator has chosen drive tolerance 1.
+
+    Otherwise they do once the data ring has drive tolerance 2, and while one or two nodes store the data on several drives.
+    """
 
     def __init__(self) -> None:
         self._is_on = False
+        self._is_lasting = False
+        """The data ring has had drive tolerance 2, so no later ring changes the setting."""
         self._revision = sys.maxsize
 
     def is_on(self) -> bool:
@@ -66,13 +76,22 @@ class RebuildSetting:
     async def refresh(self, control: EtcdMirror) -> None:
         with suppress(ObjstoreError, apsw.Error):  # The mirror's drive may just have failed.
             if await read_drive_tolerance(control) == 1:
-                self._is_on = False
-            elif not self._is_on:
-                checked, self._revision = self._revision, await control.revision()
-                is_renumbered = checked > self._revision
+                self._is_on = self._is_lasting = False
+                self._revision = sys.maxsize
+            elif not self._is_lasting:
+                checked, revision = self._revision, await control.revision()
+                is_renumbered = checked > revision
                 if is_renumbered or control.last_change(DATA_RINGS, after_revision=checked):
-                    ring = await newest_ring(control, DATA_RINGS)
-                    self._is_on = ring is not None and ring.drive_tolerance > 1
+                    self._follow(await newest_ring(control, DATA_RINGS))
+                self._revision = revision
+
+    def _follow(self, ring: Ring | None) -> None:
+        if ring is None:
+            return
+        is_small = count_nodes(ring.members) < _THREE_MEMBERS
+        has_spare_drive = len(active_drives(ring.members)) >= REPLICATED_MIN
+        self._is_lasting = ring.drive_tolerance > 1
+        self._is_on = self._is_lasting or (is_small and has_spare_drive)
 
 
 class _Settled(NamedTuple):
