@@ -188,6 +188,7 @@ ADDED = {
     ),
     "recovery.open_buckets": (Method, [b""], [b""]),
     "recovery.plan_etcd": (Method, [pack(["b:1"])], [pack(RECOVERED), pack(None)]),
+    "recovery.rebuild_etcd": (Method, [pack([["b:1"], {"expelled/b": b""}])], [pack(RECOVERED)]),
     "recovery.survey": (
         Method,
         [b""],

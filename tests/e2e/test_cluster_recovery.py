@@ -7,12 +7,14 @@ import os
 import shutil
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
 
 from objstore.cluster.control.keys import declaration_of
 from objstore.cluster.control.reader import ControlReader
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from tests.kit.catalogues.tiny_stores import PARTITIONS
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
@@ -127,7 +129,17 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     assert [key for key in keys if not declaration_of(key)] == []
 
 
-def test_lost_nodes_are_expelled_although_their_replacements_already_run(cluster):
+def interrupt_after_the_rebuild(cluster, without):
+    """Kill the survivor as soon as a replacement has registered with the new etcd, and start it again."""
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(cluster.cluster_command, 0, "recover", *without)
+        catalog = cluster.directories(1)[0] / CATALOG_FILE_NAME
+        wait_until(catalog.exists, "the replacement's drive", every_s=0.01)
+        cluster.kill(0)
+    cluster.start(0)
+
+
+def test_an_interrupted_recovery_expels_lost_nodes_whose_replacements_already_run(cluster):
     client = cluster.client(0, attempts=10)
     client.create_bucket(Bucket="photos")
     wait_until_redundant(cluster)
@@ -139,11 +151,17 @@ def test_lost_nodes_are_expelled_although_their_replacements_already_run(cluster
     for node in (1, 2):
         cluster.start(node)
     without = [f"--without={cluster._address(node, 2)}" for node in (1, 2)]
-    wait_until(
-        lambda: cluster.cluster_command(0, "recover", "--dry-run", *without),
-        "a dry run",
-        accept=lambda run: run.returncode == 1,
-    )
+
+    def wait_for_plan():
+        wait_until(
+            lambda: cluster.cluster_command(0, "recover", "--dry-run", *without),
+            "a dry run",
+            accept=lambda run: run.returncode == 1,
+        )
+
+    wait_for_plan()
+    interrupt_after_the_rebuild(cluster, without)
+    wait_for_plan()
     done = cluster.cluster_command(0, "recover", *without)
     assert done.returncode == 1, done
     client.put_object(Bucket="photos", Key="later", Body=b"kept")

@@ -402,7 +402,9 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
     "--without.\n\n"
     "The command prints its plan and what may be missing before it acts. It rebuilds etcd from the newest copy on any node. "
     "Each metadata partition without a majority continues from its most advanced surviving replica; the lost nodes are then "
-    "removed, and can return only with new directories. An interrupted recovery can be repeated.\n\n"
+    "removed, and can return only with new directories. If a recovery is interrupted, repeat the same command.\n\n"
+    "The command refuses to give up a drained node that still has data which the other nodes lack. Start that node again and "
+    "let the drain finish.\n\n"
     "Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.",
     "cluster recover --config /etc/objstore/objstore.toml",
     "cluster recover --without 10.0.0.2 --without 10.0.0.3 --dry-run",
@@ -410,15 +412,28 @@ def load(*, file: Path, directory: Path, is_json: bool) -> int:
 @click.option(
     "--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node (repeatable)."
 )
+@click.option(
+    "--discard-drained-data",
+    is_flag=True,
+    help="Give up the data that a drained node in --without still has. Use it only if that node's drives are lost.",
+)
 @click.option("--dry-run", is_flag=True, help="Print the plan and what may be missing, and stop.")
 @yes_option
 @_on_node("Nothing was recovered:", changes=True)
-def recover(target: _Node, *, without: tuple[str, ...], dry_run: bool, is_json: bool) -> int:
+def recover(
+    target: _Node,
+    *,
+    without: tuple[str, ...],
+    discard_drained_data: bool,
+    dry_run: bool,
+    is_json: bool,
+) -> int:
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
     from objstore.cli.cluster.recover import result_lines, run_recovery, show_plan  # noqa: PLC0415
     from objstore.membership.recovery.command import RecoverCommand  # noqa: PLC0415
 
-    command, show = RecoverCommand(without, dry_run), partial(click.echo, err=is_json)
+    command = RecoverCommand(without, dry_run, discard_drained_data)
+    show = partial(click.echo, err=is_json)
     recovery = partial(run_recovery, command=command, show=show)
     if will_ask() and not dry_run:  # A connection would time out during the question.
         dial_node(*target, partial(show_plan, command=command, show=show))

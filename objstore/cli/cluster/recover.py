@@ -12,8 +12,8 @@ import msgspec
 from objstore.cli.cluster.backup import time_of
 from objstore.cli.output import echo
 from objstore.membership.control.rebuild import RECOVER
-from objstore.membership.recovery.catalog_copies import ShardLoss
-from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
+from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand
+from objstore.membership.recovery.report import RecoveryReport, ShardLoss
 from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
 from objstore.rpc.client import Client
@@ -70,7 +70,7 @@ async def show_plan(node: Client, command: RecoverCommand, show: Callable[[str],
 
 async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
     """Request a dry run of the recovery. Retry for a few seconds on "unknown method", because the node may still be starting."""
-    request = RecoverCommand(command.without, is_dry_run=True)
+    request = msgspec.structs.replace(command, is_dry_run=True)
     for _ in range(_STARTING_TRIES):
         try:
             return await _call(node, request)
@@ -96,7 +96,10 @@ async def _call(node: Client, command: RecoverCommand) -> RecoveryReport:
 
 def plan_lines(plan: RecoveryReport) -> Iterator[str]:
     """Yield the output lines for a recovery plan: its steps, and the data that may be missing afterwards."""
-    yield "Recovery plan:"
+    if plan.completed_at:
+        yield f"An earlier run completed this recovery at {time_of(plan.completed_at)}. Its plan was:"
+    else:
+        yield "Recovery plan:"
     if plan.rebuilds_etcd:
         yield f"  Rebuild etcd from the {counted(plan.items, 'record')} in the mirror on {plan.source}."
     if plan.lost_nodes:
@@ -118,7 +121,7 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
             f"MAY BE MISSING: changes to buckets, users, keys and settings that only {', '.join(report.not_heard)} received. "
             "Check the last ones before the loss, especially deleted keys."
         )
-    if report.forced_partitions:
+    if report.may_lack_writes:
         yield (
             "MAY BE MISSING: writes and deletes that only the lost replicas received. These are the last ones before the loss, "
             "or all since a survivor went offline."
@@ -134,7 +137,9 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
         )
     if report.obstacle:
         yield f"NOT RECOVERED: {report.obstacle}."
-    if report.is_complete:
+    if report.is_complete and report.expelled_nodes:
+        yield "The remaining nodes have everything that was acknowledged, so nothing is missing."
+    elif report.is_complete:
         yield "Every node responded, so nothing that was acknowledged is missing."
 
 
@@ -162,11 +167,14 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
     if report.is_dry_run:
         yield "This was a dry run. Nothing was changed."
         return
-    if report.rebuilds_etcd:
+    if report.rebuilds_etcd and not report.completed_at:
         yield "etcd was rebuilt. The other nodes join it automatically."
     if report.obstacle:
         yield "The catalog is not recovered yet. Remove the obstacle above, and repeat the command."
-    if report.changes_catalog and not report.obstacle:
+    elif report.expelled_nodes and (report.is_complete or not report.changes_catalog):
+        yield f"The cluster continues without {', '.join(sorted(report.addresses))}."
+        yield "Run `objstore-node cluster status` to see its redundancy."
+    elif report.changes_catalog:
         yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until it is rebuilt:"
         yield "  1. Replace each lost node or drive with new directories, unless you have done that."
         yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."

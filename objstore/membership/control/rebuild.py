@@ -25,6 +25,7 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.keys import EXPELLED, PENDING_KEY
 from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition
@@ -53,6 +54,7 @@ __all__ = [
     "EXPORT",
     "PLAN_REBUILD",
     "RECOVER",
+    "RECOVER_WITH",
     "Piece",
     "Recovered",
     "Recovery",
@@ -118,6 +120,10 @@ CLAIM: Final = Method[tuple[str, bool], bool]("control.claim", 10.0)
 """Reserves the called node for the rebuild of the node at an address, or with False releases it. Returns whether it is free."""
 RECOVER: Final = Method[list[str], Recovered]("control.recover", 900.0)
 """Rebuilds etcd. The request lists the nodes that are permanently lost."""
+RECOVER_WITH: Final = Method[tuple[list[str], dict[str, bytes]], Recovered](
+    "recovery.rebuild_etcd", 900.0
+)
+"""Like `RECOVER`, with items that the new etcd must contain before it serves any node."""
 PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 120.0)
 """Returns what `RECOVER` would return, or None if etcd serves the cluster. Changes nothing."""
 
@@ -197,7 +203,8 @@ class Recovery:
         router.register(FENCE, self._fence)
         router.register(CLAIM, self._claim)
         router.register(JOIN, self._join)
-        router.register(RECOVER, self._recover)
+        router.register(RECOVER, lambda lost: self._recover(lost, {}))
+        router.register(RECOVER_WITH, lambda request: self._recover(*request))
         router.register(PLAN_REBUILD, self._dry_run)
 
     # --- RPC handlers
@@ -305,7 +312,7 @@ class Recovery:
             await asyncio.sleep(_LOOK_S)
         return was_claimed
 
-    async def _recover(self, lost: list[str]) -> Recovered:
+    async def _recover(self, lost: list[str], added: Mapping[str, bytes]) -> Recovered:
         """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
         is_automatic = self._home.control.is_rebuilt_if_lost()
         if self._recovering.locked() and not is_automatic:
@@ -314,7 +321,7 @@ class Recovery:
             async with self._claiming(lost) as is_claimed:
                 if is_claimed:
                     if (plan := await self._plan(lost, await self._dump())) is not None:
-                        return await self._carry_out(plan, plan.with_drive)
+                        return await self._carry_out(plan, plan.with_drive, added)
                     if is_automatic:  # The nodes have done it since the command's plan.
                         return Recovered(source="", items=0, not_heard=())
                     raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
@@ -331,7 +338,7 @@ class Recovery:
                 plan = await self._choose(*await self._collect_states(without=silent))
                 is_first = int(plan.content[RECOVERIES_KEY]) == fence + 1
                 if is_first and {*plan.result.not_heard} <= {*silent, *blank}:
-                    await self._carry_out(plan, with_drive)
+                    await self._carry_out(plan, with_drive, {})
 
     @asynccontextmanager
     async def _claiming(self, lost: Collection[str]) -> AsyncIterator[bool]:
@@ -365,7 +372,9 @@ class Recovery:
                 await stack.enter_async_context(background(renew))
             yield is_claimed
 
-    async def _carry_out(self, plan: _Plan, with_drive: Collection[str]) -> Recovered:
+    async def _carry_out(
+        self, plan: _Plan, with_drive: Collection[str], added: Mapping[str, bytes]
+    ) -> Recovered:
         """The old etcd could serve again unless the nodes in `with_drive` store their fence."""
         _log.warning(
             "control_store_begins_anew", source=plan.result.source, items=plan.result.items
@@ -394,7 +403,7 @@ class Recovery:
             plan = final
             await self._leave(recoveries, is_founder=True, needs_drive=True)
         async with self._connect() as etcd:
-            await self._fill(etcd, plan.cluster, plan.content)
+            await self._fill(etcd, plan.cluster, {**plan.content, **added})
         await self._join(None)
         await JOIN.broadcast(peers, None)  # A node that misses this finds the new etcd later.
         await self._home.control.reach(Position(recoveries))
@@ -506,6 +515,11 @@ class Recovery:
 
         first, *items = content.items()
         await put(*first)
+        if self._local_etcd is None:
+            # An interrupted rebuild may have added items for nodes that have returned since.
+            for item in (await etcd.dump())[1]:
+                if item.key.startswith((EXPELLED, PENDING_KEY)):
+                    await etcd.remove(item.key, while_held=Precondition(CLUSTER_KEY, 0))
         for start in range(0, len(items), _AT_ONCE):
             await gather(put(*item) for item in items[start : start + _AT_ONCE])
         await put(CLUSTER_KEY, cluster.encode("ascii"))

@@ -13,7 +13,6 @@ from time import monotonic
 from typing import Any, Final
 
 import apsw
-import msgspec
 
 from objstore.consensus import (
     Entry,
@@ -27,6 +26,7 @@ from objstore.consensus import (
 from objstore.drives.discovery import is_filesystem
 from objstore.drives.labels import read_labels
 from objstore.membership.recovery.plan import CatalogFile, NodeSurvey
+from objstore.membership.recovery.report import ShardLoss
 from objstore.metadata.replicas.log import ReplicaLog, log_ends
 from objstore.metadata.replicas.unapplied import read_unapplied
 from objstore.metadata.sqlite.file import (
@@ -46,23 +46,13 @@ from objstore.replication.locations import ShardLocations, located
 from objstore.storage.layout import QUARANTINE_NAME, quarantine_files, read_identity
 from objstore.storage.posix_drive import is_served
 
-__all__ = ["ShardLoss", "count_loss", "import_partitions", "set_aside", "survey_node"]
+__all__ = ["count_loss", "import_partitions", "set_aside", "survey_node"]
 
 COUNT_S: Final = 20.0
 """How long a node counts objects. It extrapolates the rest."""
 _BATCH: Final = 500
 _UNREADABLE: Final = (ObjstoreError, apsw.Error, OSError)
 _LOG: Final = "SELECT * FROM replica_log WHERE partition=?"
-
-
-class ShardLoss(msgspec.Struct, kw_only=True):
-    """The number of objects, versions and open uploads that cannot be read without some nodes."""
-
-    objects: int = 0
-    by_node: dict[str, int] = {}
-    """How many of them have shards on each of these nodes, by address."""
-    is_estimate: bool = False
-    uncounted_partitions: int = 0
 
 
 def survey_node(address: str, node: NodeId, directories: Sequence[Path]) -> NodeSurvey:

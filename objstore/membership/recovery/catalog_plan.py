@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from objstore.consensus import Epoch, ReplicaId
+from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.names import NodeId, PartitionId
@@ -42,6 +42,8 @@ class CatalogPlan:
     """The missing voters of these partitions, with the nodes that had them."""
     sources: dict[PartitionId, ReplicaId] = field(default_factory=dict)
     """The most advanced log of every partition that has one."""
+    ahead: dict[PartitionId, set[ReplicaId]] = field(default_factory=dict)
+    """The missing replicas that may have acknowledged writes which no surviving log has, by partition."""
 
 
 def plan_catalog(
@@ -77,10 +79,20 @@ def plan_catalog(
             if has_majority(voters, ends):
                 continue
             epoch = max(epoch, end.epoch)
+            if best in copies or _could_commit_without(end.membership, ends):
+                plan.ahead[partition] = set(end.membership.members) - ends.keys()
         else:
             best = hosts[partition % len(hosts)]
             voters = {ReplicaId(drive) for ring in rings for drive in ring.homes(partition)}
             plan.empty.add(partition)
+            plan.ahead[partition] = set(voters)
         plan.restarts[partition] = Restart(best, Epoch((epoch // EPOCH_STEP + 1) * EPOCH_STEP))
         plan.overruled |= {v: nodes.get(v, NodeId("")) for v in voters if v not in logs}
     return plan
+
+
+def _could_commit_without(membership: Membership, survivors: Collection[ReplicaId]) -> bool:
+    """Return whether the missing replicas are a majority, or became one by promoting a learner, which needs no survivor."""
+    missing = [replica for replica in membership.members if replica not in survivors]
+    promoted = [replica for replica in membership.learners if replica in missing][:1]
+    return has_majority([*membership.voters, *promoted], missing)

@@ -1,16 +1,18 @@
 """The server side of `objstore-node cluster recover`: restores a majority for etcd and for every metadata partition.
 
-    1. survey the catalog files of all nodes, and plan         a dry run ends here; nodes that wait in startup take part
-    2. rebuild etcd if it has no majority                      `control.rebuild`
-    3. plan again, once new drives have registered             they could not while etcd was down
-    4. record that a catalog recovery is pending
-    5. expel the lost nodes and mark them removed              `expulsion`; before any history diverges from theirs
-    6. quarantine overruled catalogs that could return         `catalog_copies`; then back to 3
-    7. make one survivor the only voter of each partition      `catalog_plan`; back to 3 if a copy is unreadable
-    8. assign these replicas as leaders, and reopen buckets
-    9. delete the pending record
+    1. survey the catalog files of all nodes, and plan         nodes that wait in startup take part
+    2. refuse if a drained node still has data                 `drained`; a dry run ends here
+    3. rebuild etcd if it has no majority                      `control.rebuild`; with the pending record and the expulsions
+    4. plan again, once new drives have registered             they could not while etcd was down
+    5. store the plan in the pending record                    `report`
+    6. expel the lost nodes and mark them removed              `expulsion`; before any history diverges from theirs
+    7. quarantine overruled catalogs that could return         `catalog_copies`; then back to 4
+    8. make one survivor the only voter of each partition      `catalog_plan`; back to 4 if a copy is unreadable
+    9. assign these replicas as leaders, and reopen buckets
+    10. store the report with the expulsions, and delete the pending record
 
-Every step is idempotent, so the command can be repeated after a crash at any point.
+Every step is idempotent, so the command can be repeated after a crash at any point. As soon as etcd serves, a replacement deletes
+the record of the lost node at its address. The pending record therefore names the lost nodes, and is part of the rebuilt etcd.
 """
 
 from __future__ import annotations
@@ -38,19 +40,15 @@ from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.control.backup import decode_saved
 from objstore.membership.control.rebuild import (
     PLAN_REBUILD,
-    RECOVER,
+    RECOVER_WITH,
     Recovered,
     fetch_saved,
 )
 from objstore.membership.control.rebuild_rules import is_named
 from objstore.membership.health.diagnosis import Problem
-from objstore.membership.recovery.catalog_copies import (
-    ShardLoss,
-    count_loss,
-    set_aside,
-    survey_node,
-)
+from objstore.membership.recovery.catalog_copies import count_loss, set_aside, survey_node
 from objstore.membership.recovery.catalog_plan import Restart
+from objstore.membership.recovery.drained import require_no_data
 from objstore.membership.recovery.expulsion import EXPELLED
 from objstore.membership.recovery.methods import FORCE, IMPORT, OPEN_BUCKETS
 from objstore.membership.recovery.plan import (
@@ -60,6 +58,12 @@ from objstore.membership.recovery.plan import (
     emptied_nodes,
     plan_recovery,
     require_named,
+)
+from objstore.membership.recovery.report import (
+    RecoveryReport,
+    ShardLoss,
+    completed_reports,
+    pending_report,
 )
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
@@ -98,34 +102,8 @@ class RecoverCommand(msgspec.Struct, frozen=True):
     without: tuple[str, ...] = ()
     """The permanently lost nodes, by address."""
     is_dry_run: bool = False
-
-
-class RecoveryReport(Recovered, frozen=True, kw_only=True):
-    """What a recovery does or did. The inherited fields are empty unless it `rebuilds_etcd`."""
-
-    is_dry_run: bool = False
-    rebuilds_etcd: bool = True
-    forced_partitions: int = 0
-    """Metadata partitions that lost their majority, and continue from a surviving replica."""
-    empty_partitions: int = 0
-    """Metadata partitions that lost all replicas, and restart empty."""
-    lost_nodes: tuple[str, ...] = ()
-    """The nodes that are marked removed."""
-    obstacle: str = ""
-    """Why the catalog is not recovered although it needs to be, and the remedy."""
-    copies: tuple[str, ...] = ()
-    """The quarantined, outdated or misplaced catalog files from which partitions continue."""
-    shard_loss: ShardLoss | None = None
-    """What becomes unreadable without the expelled nodes. None if there are none, or if an older release made the plan."""
-
-    @property
-    def changes_catalog(self) -> bool:
-        return bool(self.forced_partitions or self.empty_partitions)
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether everything that was acknowledged is known to be present."""
-        return not (self.not_heard or self.backup_at or self.changes_catalog or self.obstacle)
+    discards_drained_data: bool = False
+    """Continue although a drained node in `without` has data that the other nodes lack."""
 
 
 RECOVER_CLUSTER: Final = Method[RecoverCommand, RecoveryReport]("cluster.recover", 1_800.0)
@@ -196,9 +174,9 @@ class ClusterRecovery:
         return loss
 
     async def _serve(self, command: RecoverCommand) -> RecoveryReport:
-        """Run the recovery in its own task, so that it continues if the command disconnects."""
-        if self._running is not None and not self._running.done():
-            raise InvalidArgument("a recovery is already in progress on this node")
+        """Run the recovery in its own task, so that it continues if the command disconnects. A repeated command waits for it."""
+        while self._running is not None and not self._running.done():
+            await asyncio.wait([self._running])
         self._running = asyncio.get_running_loop().create_task(self._recover(command))
         return await asyncio.shield(self._running)
 
@@ -209,32 +187,40 @@ class ClusterRecovery:
         etcd = await PLAN_REBUILD.call(self._local, lost)
         source = next(c for c, s in surveys.items() if s.address == etcd.source) if etcd else None
         plan, content, clients = await self._plan(command.without, source, is_first=True)
+        loss = await _shard_loss(plan, clients)
+        if not command.discards_drained_data:
+            require_no_data(plan.drained, loss)
+        emptied = emptied_nodes(content, surveys.values())
+        pending = pending_report(content)
         if etcd is not None:
-            emptied = emptied_nodes(content, surveys.values())
             if plan.obstacle:
-                require_named(emptied, command.without)
-            etcd = msgspec.structs.replace(
-                etcd, not_heard=tuple(sorted({*emptied, *etcd.not_heard}))
-            )
-        report = _report(etcd, plan, content)
-        if etcd is None and (plan.obstacle or not report.changes_catalog):
-            raise InvalidArgument(
-                plan.obstacle
-                or "etcd and every metadata partition have a majority: there is nothing to recover. "
-                "To remove a lost node, use `objstore-node cluster remove`"
-            )
-        report = msgspec.structs.replace(report, shard_loss=await _shard_loss(plan, clients))
+                require_named(emptied.values(), command.without)
+            etcd = _with_missing_mirrors(etcd, plan, emptied.values())
+        elif plan.obstacle:
+            raise InvalidArgument(plan.obstacle)
+        elif pending is None and (plan.spared or not plan.has_changes):
+            return _completed_earlier(command, plan, content)
+        planned = _report(etcd, plan, loss)
+        report = planned.including(pending)
         if command.is_dry_run:
             return msgspec.structs.replace(report, is_dry_run=True)
+        begun = _before_changes(planned, emptied).including(pending)
+        items = _first_items(begun, plan, content)
         if etcd is not None:
-            try:
-                await RECOVER.call(self._local, lost)
-            except InvalidArgument:
-                if await PLAN_REBUILD.call(self._local, lost) is not None:
-                    raise  # Otherwise the nodes have rebuilt etcd by themselves meanwhile.
-        if not (report.changes_catalog or plan.obstacle):
+            await self._rebuild_etcd(lost, items)
+        if items:  # Without a rebuild, the record is not stored yet.
+            put = partial(self._control.put, PENDING_KEY, items[PENDING_KEY], expected_revision=0)
+            await _retry(put)
+        elif not plan.obstacle:
             return report
-        return await self._recover_catalog(etcd, command.without, report.shard_loss, plan.expelled)
+        return await self._recover_catalog(etcd, command.without, begun)
+
+    async def _rebuild_etcd(self, lost: list[str], items: dict[str, bytes]) -> None:
+        try:
+            await RECOVER_WITH.call(self._local, (lost, items))
+        except InvalidArgument:
+            if await PLAN_REBUILD.call(self._local, lost) is not None:
+                raise  # Otherwise the nodes have rebuilt etcd by themselves meanwhile.
 
     async def _plan(
         self, without: Sequence[str], mirror: Client | None = None, *, is_first: bool = False
@@ -278,18 +264,14 @@ class ClusterRecovery:
         return surveys, [peer.address for peer in errors]
 
     async def _recover_catalog(
-        self,
-        etcd: Recovered | None,
-        without: Sequence[str],
-        loss: ShardLoss | None,
-        expelled: Collection[NodeId],
+        self, etcd: Recovered | None, without: Sequence[str], begun: RecoveryReport
     ) -> RecoveryReport:
-        """`expelled` is from the first plan. Later plans lack the nodes whose records a replacement has taken over."""
+        """Run the steps that need a working etcd. `begun` is the first plan."""
         restarts = None
         while restarts is None:
             plan, content, clients = await _retry(partial(self._plan, without))
-            report = msgspec.structs.replace(_report(etcd, plan, content), shard_loss=loss)
-            if plan.obstacle or not report.changes_catalog:
+            report = _report(etcd, plan, None).including(begun).including(pending_report(content))
+            if plan.obstacle or not (plan.has_changes or PENDING_KEY in content):
                 return report
             _log.warning(
                 "catalog_recovery_started",
@@ -297,19 +279,28 @@ class ClusterRecovery:
                 lost=report.lost_nodes,
             )
             await _retry(partial(self._control.put, PENDING_KEY, msgspec.json.encode(report)))
-            await _retry(partial(self._give_up_nodes, plan, expelled))
+            await _retry(partial(self._give_up_nodes, plan))
             for address, file in plan.to_set_aside:
                 await _retry(partial(_SET_ASIDE.call, clients[address], file))
             if not plan.to_set_aside:
                 restarts = await self._restart(plan, clients)
-        await _retry(partial(self._assign_leaders, restarts))
-        await _retry(partial(OPEN_BUCKETS.call, self._local, None))
-        if report.empty_partitions:
-            emptied = msgspec.json.encode((SystemClock().now(), report.empty_partitions))
-            await _retry(partial(self._control.put, EMPTIED_KEY, emptied))
-        await _retry(partial(self._control.delete, PENDING_KEY))
+        if report.changes_catalog:
+            await _retry(partial(self._assign_leaders, restarts))
+            await _retry(partial(OPEN_BUCKETS.call, self._local, None))
+        await _retry(partial(self._complete, report))
         _log.warning("catalog_recovery_finished")
         return report
+
+    async def _complete(self, report: RecoveryReport) -> None:
+        """Keep the outcome for `cluster status`, and for a command that is repeated because it has missed the response."""
+        now = SystemClock().now()
+        if report.empty_partitions:
+            emptied = msgspec.json.encode((now, report.empty_partitions))
+            await self._control.put(EMPTIED_KEY, emptied)
+        completed = msgspec.json.encode(msgspec.structs.replace(report, completed_at=now))
+        for node in report.expelled_nodes:
+            await self._control.put(EXPELLED + node, completed)
+        await self._control.delete(PENDING_KEY)
 
     async def _restart(
         self, plan: RecoveryPlan, clients: Mapping[str, Client]
@@ -333,13 +324,12 @@ class ClusterRecovery:
             restarts |= {each: Restart(replica, epoch) for each, epoch in epochs[name].items()}
         return restarts
 
-    async def _give_up_nodes(self, plan: RecoveryPlan, expelled: Collection[NodeId]) -> None:
+    async def _give_up_nodes(self, plan: RecoveryPlan) -> None:
         def removed(record: NodeRecord) -> NodeRecord:
             return msgspec.structs.replace(record, out=REMOVED)
 
-        returned = {peer.node_id for peer in self._peers if peer.is_connected}
-        for node in sorted({*plan.expelled, *(set(expelled) - returned)}):
-            await self._control.put(EXPELLED + node, b"")
+        for node in plan.expelled:
+            await self._control.put(EXPELLED + node, b"", expected_revision=0)
         for record in plan.removed:
             await record_node(self._control, record.node_id, removed)
             if self._remove_etcd_member is not None:
@@ -361,8 +351,7 @@ async def _shard_loss(plan: RecoveryPlan, clients: Mapping[str, Client]) -> Shar
     if not any(plan.lost_slots.values()):
         return None
     requests: dict[str, dict[str, list[PartitionId]]] = {}
-    for partition, name in plan.catalog.sources.items():
-        address, file = plan.files[name]
+    for partition, (address, file) in plan.sources.items():
         requests.setdefault(address, {}).setdefault(file.path, []).append(partition)
     total = ShardLoss(by_node=dict.fromkeys(sorted(filter(None, plan.lost_slots.values())), 0))
 
@@ -394,30 +383,69 @@ async def emptied_partitions(control: ControlStore) -> list[Problem]:
     return []
 
 
-def _report(
-    etcd: Recovered | None, plan: RecoveryPlan, control: Mapping[str, bytes]
+def _with_missing_mirrors(
+    etcd: Recovered, plan: RecoveryPlan, emptied: Collection[str]
+) -> Recovered:
+    """Correct the list of nodes that may have the only copy of a change.
+
+    A client's change is acknowledged when half of the data nodes have it. A drained node is not one of them.
+    """
+    missing = {*emptied, *etcd.not_heard}
+    if missing <= {node.address for node in plan.drained}:
+        missing.clear()
+    return msgspec.structs.replace(etcd, not_heard=tuple(sorted(missing)))
+
+
+def _before_changes(planned: RecoveryReport, emptied: Mapping[NodeId, str]) -> RecoveryReport:
+    """Return the first pending record. It counts no partitions, because the catalog is planned again before it changes.
+
+    An obstacle postpones the expulsions, but the replacements delete the records of the `emptied` nodes all the same.
+    """
+    nodes = {**planned.expelled_nodes, **emptied} if planned.obstacle else planned.expelled_nodes
+    return msgspec.structs.replace(
+        planned, forced_partitions=0, empty_partitions=0, copies=(), expelled_nodes=nodes
+    )
+
+
+def _first_items(
+    begun: RecoveryReport, plan: RecoveryPlan, control: Mapping[str, bytes]
+) -> dict[str, bytes]:
+    """Return the items that a rebuilt etcd must have from the start. There are none if the rebuild is the only step."""
+    if not (plan.has_changes or begun.expelled_nodes or PENDING_KEY in control):
+        return {}
+    keys = [] if plan.obstacle else [EXPELLED + node for node in plan.expelled]
+    expulsions = {key: b"" for key in keys if key not in control}
+    return {PENDING_KEY: msgspec.json.encode(begun), **expulsions}
+
+
+def _completed_earlier(
+    command: RecoverCommand, plan: RecoveryPlan, control: Mapping[str, bytes]
 ) -> RecoveryReport:
-    """Describe the plan. The losses of a `pending` recovery are included, because its command may never have reported them."""
-    empty = len(plan.catalog.empty)
-    total = len(plan.catalog.restarts)
-    lost = {record.address for record in plan.removed}
-    copies = {
-        str(each.replica) for each in plan.catalog.restarts.values() if each.replica in plan.copies
-    }
-    if (pending := control.get(PENDING_KEY)) is not None:
-        earlier = msgspec.json.decode(pending, type=RecoveryReport)
-        empty = max(empty, earlier.empty_partitions)
-        total = max(total, earlier.empty_partitions + earlier.forced_partitions)
-        lost.update(earlier.lost_nodes)
-        copies.update(earlier.copies)
+    """Return the report of the recovery that has already given up the named nodes. Raises `InvalidArgument` if there is none."""
+    if command.without and not plan.spared:
+        for report in reversed(completed_reports(control)):
+            if all(any(is_named(at, name) for at in report.addresses) for name in command.without):
+                return msgspec.structs.replace(report, is_dry_run=command.is_dry_run)
+    raise InvalidArgument(
+        "etcd and every metadata partition have a majority: there is nothing to recover. "
+        "To remove a lost node, use `objstore-node cluster remove`"
+    )
+
+
+def _report(etcd: Recovered | None, plan: RecoveryPlan, loss: ShardLoss | None) -> RecoveryReport:
+    restarts, empty = plan.catalog.restarts.values(), len(plan.catalog.empty)
+    copies = {str(each.replica) for each in restarts if each.replica in plan.copies}
     return RecoveryReport(
         **msgspec.structs.asdict(etcd or Recovered(source="", items=0, not_heard=())),
         rebuilds_etcd=etcd is not None,
-        forced_partitions=total - empty,
+        forced_partitions=len(restarts) - empty,
         empty_partitions=empty,
-        lost_nodes=tuple(sorted(lost)),
+        lost_nodes=tuple(sorted({record.address for record in plan.removed})),
         obstacle=plan.obstacle,
         copies=tuple(sorted(copies)),
+        shard_loss=loss,
+        expelled_nodes=dict(plan.expelled),
+        has_all_writes=plan.has_all_writes,
     )
 
 

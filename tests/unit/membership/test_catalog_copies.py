@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.membership.recovery import catalog_copies
-from objstore.membership.recovery.catalog_copies import ShardLoss, count_loss
+from objstore.membership.recovery.catalog_copies import count_loss
+from objstore.membership.recovery.report import ShardLoss
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from tests.kit.catalogues.tiny_stores import PARTITIONS
 from tests.unit.drives.test_monitor import BUCKET, open_node

@@ -7,11 +7,13 @@ import asyncio
 import msgspec
 import pytest
 
+from objstore.cluster.control.keys import EXPELLED, PENDING_KEY
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
-from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
-from objstore.cluster.rings import METADATA_RINGS, ring_key
+from objstore.cluster.nodes import DRAINED, GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
+from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.consensus import Membership
 from objstore.membership.recovery.catalog_plan import EPOCH_STEP, Restart, plan_catalog
+from objstore.membership.recovery.drained import DrainedNode, require_no_data
 from objstore.membership.recovery.plan import (
     CatalogFile,
     NodeSurvey,
@@ -19,6 +21,7 @@ from objstore.membership.recovery.plan import (
     emptied_nodes,
     plan_recovery,
 )
+from objstore.membership.recovery.report import RecoveryReport, ShardLoss
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
@@ -62,16 +65,15 @@ def test_a_partition_without_a_replica_restarts_empty_on_a_drive_that_stays():
     assert plan.overruled == {x: f"node-{x}" for x in "abc"}
 
 
-def control(*, names="abc", removed=""):
+def control(*, names="abc", removed="", drained=""):
     """Return a control store in which each node has the drive of the same name. `g` is a gateway."""
 
     async def fill():
         etcd = MemoryEtcd()
         for name in f"{names}g":
             roles = (GATEWAY,) if name == "g" else (STORAGE,)
-            record = NodeRecord(
-                f"node-{name}", f"{name}:1", roles=roles, out=REMOVED * (name in removed)
-            )
+            out = REMOVED * (name in removed) or DRAINED * (name in drained)
+            record = NodeRecord(f"node-{name}", f"{name}:1", roles=roles, out=out)
             await record_node(etcd, record.node_id, lambda _, record=record: record)
         return {item.key: item.value for item in (await etcd.dump())[1]}
 
@@ -100,7 +102,7 @@ BLANK_B = NodeSurvey("b:1", "new", {})
 def test_lost_nodes_with_drives_are_expelled(store, surveys, without, removed):
     plan = plan_recovery(control(**store), surveys, [], without)
     assert [record.address for record in plan.removed] == removed
-    assert (plan.expelled, plan.obstacle) == (["node-b", "node-c"], "")
+    assert ([*plan.expelled], plan.obstacle) == (["node-b", "node-c"], "")
     assert plan.catalog.restarts == {0: Restart("a", EPOCH_STEP)}
 
 
@@ -120,7 +122,7 @@ def test_a_replica_that_may_come_back_is_not_overruled(surveys, obstacle):
 
 
 def test_a_node_on_empty_volumes_does_not_stand_for_the_recorded_one():
-    assert emptied_nodes(control(), [A, BLANK_B]) == {"b:1"}
+    assert emptied_nodes(control(), [A, BLANK_B]) == {"node-b": "b:1"}
     assert not emptied_nodes(control(removed="b"), [A, BLANK_B])
     assert not emptied_nodes(control(), [A, BLANK_B, NodeSurvey("moved:1", "node-b", {})])
 
@@ -149,10 +151,93 @@ def test_an_outdated_copy_is_no_part_of_a_majority_but_may_be_the_best_log():
 
 def test_a_lost_minority_is_neither_removed_nor_expelled():
     plan = plan_recovery(control(), [A, NodeSurvey("b:1", "node-b", {"b": log("abc")})], [], ["c"])
-    assert plan == RecoveryPlan()
+    assert plan == RecoveryPlan(spared=["c:1"])
 
 
 @pytest.mark.parametrize(("name", "error"), [("a", "a:1 responds"), ("x", "x is not a node")])
 def test_a_wrong_name_is_refused(name, error):
     with pytest.raises(InvalidArgument, match=error):
         plan_recovery(control(), [A], [], [name])
+
+
+@pytest.mark.parametrize(
+    ("voters", "learners", "refusal"),
+    [
+        ("", "", "no other node has a replica of 1 metadata partition"),
+        ("b", "a", "it may have the latest writes of 1 metadata partition"),
+        ("abc", "", "it may have the latest writes"),
+        # The leader may have promoted `b`, and then committed without `a`.
+        ("ac", "b", "it may have the latest writes"),
+        ("ab", "", ""),
+        ("a", "b", ""),
+        # Only the node that is really lost can be ahead.
+        ("c", "a", ""),
+    ],
+)
+def test_a_drained_node_is_needed_if_it_may_have_acknowledged_more(voters, learners, refusal):
+    end = LogEnd(1, 5, Membership(tuple(voters), tuple(learners)))
+    survivor = NodeSurvey("a:1", "node-a", {"a": {0: end}})
+    for without in (["b", "c"], ["b"]):  # An obstacle must not hide the drained node.
+        plan = plan_recovery(control(drained="b"), [survivor], [], without)
+        if refusal:
+            with pytest.raises(InvalidArgument, match=f"b:1 is drained.*{refusal}"):
+                require_no_data(plan.drained, None)
+        else:
+            require_no_data(plan.drained, None)
+
+
+def test_the_shards_of_a_drained_node_are_counted_although_the_catalog_has_left_it():
+    survivor = NodeSurvey("a:1", "node-a", {"a": log("a")})
+    plan = plan_recovery(control(drained="b"), [survivor], [], ["b", "c"])
+    assert (plan.lost_slots, [*plan.sources]) == ({"b": "b:1", "c": ""}, [0])
+    assert (plan.expelled, plan.spared) == ({"node-b": "b:1"}, ["c:1"])
+
+
+@pytest.mark.parametrize(
+    ("loss", "is_rebalanced", "refusal"),
+    [
+        (ShardLoss(objects=3, by_node={"b": 3}), True, "its shards are needed for 3 objects"),
+        (ShardLoss(is_estimate=True), False, "the rebalance has not ended"),
+        (ShardLoss(uncounted_partitions=1), False, "the rebalance has not ended"),
+        (ShardLoss(is_estimate=True), True, ""),
+        (ShardLoss(objects=3, by_node={"b": 0, "c": 3}), False, ""),
+    ],
+)
+def test_a_drained_node_is_needed_for_its_shards(loss, is_rebalanced, refusal):
+    nodes = [DrainedNode("b", 0, 0, is_rebalanced)]
+    if refusal:
+        with pytest.raises(InvalidArgument, match=f"{refusal}.*--discard-drained-data"):
+            require_no_data(nodes, loss)
+    else:
+        require_no_data(nodes, loss)
+
+
+@pytest.mark.parametrize(
+    ("is_draining", "balanced", "expected"), [(True, 2, True), (True, 1, False), (False, 2, False)]
+)
+def test_a_drain_has_ended_when_its_ring_is_balanced(is_draining, balanced, expected):
+    members = [Member("a", "node-a", "z"), Member("b", "node-b", "z", is_draining=is_draining)]
+    ring = assign(members, None, partitions_count=1, width=1, version=2)
+    rings = {ring_key(DATA_RINGS, 2): ring.encode(), BALANCED_RING: b"%d" % balanced}
+    (node,) = plan_recovery(control(drained="b") | rings, [A], [], ["b", "c"]).drained
+    assert node.is_rebalanced == expected
+
+
+def pending(**nodes):
+    expelled = {node.replace("_", "-"): address for node, address in nodes.items()}
+    report = RecoveryReport(source="", items=0, not_heard=(), expelled_nodes=expelled)
+    return {PENDING_KEY: msgspec.json.encode(report)}
+
+
+def test_a_repeated_recovery_spares_a_replacement_that_is_restarting():
+    plan = plan_recovery(control(names="abcd") | pending(old="d:1"), [A], [], ["b", "c", "d"])
+    assert [*plan.expelled] == ["node-b", "node-c", "old"]
+    assert [record.address for record in plan.removed] == ["b:1", "c:1"]
+
+
+def test_a_pending_recovery_stands_for_the_names_only_of_expelled_nodes():
+    store = control() | pending(node_b="b:1", node_c="c:1")
+    assert "--without b:1" in plan_recovery(store, [A], [], []).obstacle
+    store |= {EXPELLED + "node-b": b"", EXPELLED + "node-c": b""}
+    plan = plan_recovery(store, [A], [], [])
+    assert [record.address for record in plan.removed] == ["b:1", "c:1"]
