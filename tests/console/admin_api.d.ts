@@ -711,6 +711,11 @@ declare namespace Api {
     losses_max: number;
     placement: PlacementReport;
     warnings: Array<string>;
+    unfinished: Array<string>;
+    are_shards_in_place: boolean;
+    catalog_partitions_left: number;
+    tiebreakers: Array<string>;
+    is_shrunk: boolean;
   };
   type PausedJobs = {
     paused: Array<"lifecycle" | "notifications" | "replication">;

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 
@@ -10,7 +9,6 @@ import pytest
 
 from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CodedCluster, scheme_of
-from tests.kit.machines.corruptions import shard_files
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import CURRENT
 
@@ -76,13 +74,14 @@ def test_a_server_moves_to_another_machine_without_a_single_copy_or_a_recovery(t
         cluster.s3.create_bucket(Bucket="after")
         assert scheme_of(cluster, BUCKET, "large") == "2+2"
         assert min(published(cluster, "data") + published(cluster, "metadata")) == 2
-        limits = json.loads(cluster.operate("status", "--json"))["fault_tolerance"]
-        assert "data" not in limits["reads"]["drives"]["limited_by"]
+
+        # Like a standalone server, the node can do without any drive, also that of etcd.
         cluster.stop(1)
-        for path in shard_files(cluster.directories(1)[:2]):
-            path.unlink()
+        (drive,) = (one for one in cluster.directories(1) if (one / "cluster/etcd/data").exists())
+        shutil.rmtree(drive)
         join(cluster, 1)
         cluster.verify()
+        cluster.s3.create_bucket(Bucket="after-the-drive")
 
 
 @pytest.mark.parametrize("seeds", [(0,), (0, 1, 2)], ids=["joiners", "founders"])

@@ -431,7 +431,7 @@ class MembershipSequence:
         return refusal in self._cluster.problems(node)
 
     def _await_redundancy(self, data_nodes: int) -> None:
-        """Wait like `cluster wait`, which never returns for one node, or while an abandoned node is listed."""
+        """Wait like `cluster wait`, which waits for a third node, and does not return while an abandoned node is listed."""
         call, node = self._cluster.call, min(self._up)
         self._wait(
             lambda: call(node, CHANGE, ChangeRequest(is_trial=True)),

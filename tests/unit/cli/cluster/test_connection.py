@@ -212,6 +212,32 @@ def test_wait_command_says_that_it_has_not_waited_for_repairs(run, has_repairs):
     assert (code, "does not wait for their repair" in output) == (0, has_repairs)
 
 
+@pytest.mark.parametrize(
+    ("plan", "options", "expected"),
+    [
+        ({}, [], (1, "only one node stores data")),
+        ({}, ["--balanced"], (0, "cannot tolerate the loss of a node")),
+        ({"is_shrunk": True}, [], (0, "cannot tolerate the loss of a node")),
+        ({"is_shrunk": True, "unfinished": ("etcd is moving",)}, [], (1, "etcd is moving")),
+    ],
+)
+def test_wait_command_accepts_a_small_cluster_only_if_the_operator_wants_it(
+    run, plan, options, expected
+):
+    numbers = dict.fromkeys(("ring_version", "moves_bytes", "takes_s", "pace"), 1)
+    state = {"are_shards_in_place": True, "is_in_place": "unfinished" not in plan}
+    router = responding(
+        [
+            (SAFETY, Redundancy(catalogue=0, data=0, data_nodes=1)),
+            (VIEWS, []),
+            (CHANGE, Outlook(scheme="", nodes=(), move=None, **numbers, **state, **plan)),
+        ]
+    )
+    code, output = run(router, "wait", "--timeout", "0", *options)
+    assert code == expected[0]
+    assert expected[1] in output
+
+
 @pytest.mark.parametrize("is_in_place", [True, False])
 def test_plan_for_adding_a_node_prints_the_same_estimate_whether_or_not_data_is_balanced_now(
     run, is_in_place

@@ -68,3 +68,11 @@ def test_two_members_stay_unless_one_is_drained():
     zones = dict.fromkeys(nodes, "")
     assert MemberPlan(zones).surplus(nodes, nodes) is None
     assert MemberPlan(zones, idle=[a], drained=[a]).surplus(nodes, nodes, kept=b) == a
+
+
+def test_drained_members_leave_a_single_node_but_one_stays_beside_two():
+    a, b, c = nodes = [NodeAddress(name, 1) for name in "abc"]
+    zones = dict.fromkeys(nodes, "")
+    assert MemberPlan(zones, idle=[c], drained=[c]).surplus(nodes, nodes) is None
+    both = MemberPlan(zones, idle=[b, c], drained=[b, c])
+    assert (both.surplus(nodes, nodes), both.surplus([a, b], nodes)) == (c, b)

@@ -1,0 +1,300 @@
+"""No ring of a change is weaker than both the old and the final one, and a change counts as finished only when it is."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import msgspec
+import pytest
+
+from objstore.cli.cluster.changes import plan_lines
+from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.cluster.drive_marks import RETIRED, write_mark
+from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, list_nodes, record_node
+from objstore.cluster.ring_builder import cluster_metadata_ring
+from objstore.cluster.rings import (
+    BALANCED_RING,
+    DATA_RINGS,
+    METADATA_RINGS,
+    InvalidRing,
+    newest_ring,
+)
+from objstore.cluster.tolerance import store_tolerance
+from objstore.config.settings import ClusterSettings
+from objstore.membership.local.drives import record_address
+from objstore.membership.nodes.changes import ChangeRequest
+from objstore.metadata.nodes.replication_status import Holders
+from objstore.model.errors import InvalidArgument
+from objstore.model.objects import Scheme
+from objstore.placement import assign
+from objstore.replication.data_rings import open_rings, read_rings, update_ring
+from objstore.replication.publishing import publish_ring
+from tests.unit.membership.conftest import address_of
+from tests.unit.membership.test_changes import changes
+
+pytestmark = pytest.mark.usefixtures("tiny_layout")
+PLAN = ChangeRequest(is_trial=True)
+
+
+async def add_node(control, number, drives, out=""):
+    known = {"address": address_of(number), "roles": (STORAGE,), "out": out}
+    await record_node(control, f"n{number}", partial(msgspec.structs.replace, **known))
+    for drive in (f"n{number}-d{index}" for index in range(drives)):
+        record = DriveRecord(drive, "/d", node=f"n{number}")
+        await control.put(DRIVES + drive, msgspec.json.encode(record))
+
+
+async def set_out(control, node, out):
+    await record_node(control, node, partial(msgspec.structs.replace, out=out))
+
+
+async def large_scheme(control):
+    await update_ring(control)
+    return (await read_rings(control)).scheme
+
+
+async def place_catalog(control):
+    """Publish the metadata ring as the coordinator does, and return it."""
+    count = sum(record.out != REMOVED for record in (await list_nodes(control)).values())
+    decide = partial(cluster_metadata_ring, control, listed_count=count)
+    await publish_ring(control, METADATA_RINGS, decide)
+    return await newest_ring(control, METADATA_RINGS)
+
+
+async def move_shards(control):
+    await control.put(BALANCED_RING, b"%d" % (await read_rings(control)).version)
+
+
+def reports(ring):
+    """Return what the leaders report when the catalog matches a metadata ring."""
+    return {p: Holders(ring.homes(p), ring.homes(p)) for p in range(ring.partitions_count)}
+
+
+async def keep_etcd(_address):
+    return ()
+
+
+@pytest.fixture
+def play(tmp_path):
+    """Run a scenario on a balanced cluster whose nodes have these numbers of drives."""
+
+    def play(scenario, *drives):
+        async def run():
+            async with SqliteControlStore(tmp_path / "control.sqlite", on_fatal=print) as control:
+                for number, count in enumerate(drives):
+                    await add_node(control, number, count)
+                await open_rings(control, ())
+                await place_catalog(control)
+                await scenario(control)
+
+        asyncio.run(run())
+
+    return play
+
+
+@pytest.mark.parametrize(
+    ("drives", "scheme", "replicas"),
+    [(1, Scheme(1, 0), 1), (2, Scheme(1, 1), 2), (4, Scheme(2, 2), 3), (6, Scheme(4, 2), 3)],
+)
+@pytest.mark.parametrize("out", [DRAINED, REMOVED])
+def test_the_only_data_node_uses_its_drives_like_a_server(play, drives, scheme, replicas, out):
+    async def scenario(control):
+        await set_out(control, "n1", out)
+        assert await large_scheme(control) == scheme
+        catalog = await place_catalog(control)
+        assert (catalog.width, {member.node for member in catalog.members}) == (replicas, {"n0"})
+
+    play(scenario, drives, 4)
+
+
+def test_a_single_node_keeps_the_five_replicas_of_tolerance_2(play):
+    async def scenario(control):
+        await store_tolerance(control, 2)
+        await add_node(control, 1, 1, NEW)
+        assert (await place_catalog(control)).width == 5
+
+    play(scenario, 5)
+
+
+def test_two_nodes_keep_two_catalog_replicas_each_until_one_has_a_single_drive(play):
+    async def scenario(control):
+        catalog = await place_catalog(control)
+        nodes = {
+            tuple(sorted(drive[:2] for drive in each.voters)) for each in reports(catalog).values()
+        }
+        assert nodes == {("n0", "n0", "n1", "n1")}
+        await write_mark(control, "n1-d0", RETIRED)
+        assert (await place_catalog(control)).width == 2
+
+    play(scenario, 4, 2)
+
+
+def test_a_node_that_waits_changes_no_scheme(play):
+    async def scenario(control):
+        await add_node(control, 1, 4, NEW)
+        assert await large_scheme(control) == Scheme(2, 2)
+
+    play(scenario, 4)
+
+
+def test_the_data_skips_two_copies_while_a_third_node_is_joining(play):
+    async def scenario(control):
+        await add_node(control, 2, 1, NEW)
+        await add_node(control, 1, 1)
+        assert await large_scheme(control) == Scheme(2, 2)
+        await move_shards(control)
+        plan = await changes(control, count=3, led=reports(await place_catalog(control))).carry_out(
+            PLAN
+        )
+        assert not plan.is_in_place
+        assert (
+            f"no data moves to {address_of(1)} until {address_of(2)} has joined"
+            in plan.unfinished[0]
+        )
+        await set_out(control, "n2", "")
+        assert await large_scheme(control) == Scheme(1, 2)
+
+    play(scenario, 4)
+
+
+def test_an_operator_can_go_on_without_a_node_that_does_not_join(play):
+    async def scenario(control):
+        await add_node(control, 2, 1, NEW)
+        await add_node(control, 1, 1)
+        handler = changes(control, count=3)
+        await handler.carry_out(ChangeRequest(pace=30))
+        assert await large_scheme(control) == Scheme(2, 2)
+        await handler.carry_out(ChangeRequest(add="n1"))
+        assert await large_scheme(control) == Scheme(1, 1)
+
+    play(scenario, 4)
+
+
+def test_a_weaker_ring_without_a_node_that_nobody_has_drained_is_rejected(play):
+    async def scenario(control):
+        await set_out(control, "n0", NEW)
+        await add_node(control, 1, 2)
+        with pytest.raises(InvalidRing, match=f"take the data off {address_of(0)}"):
+            await update_ring(control)
+        with pytest.raises(InvalidRing, match=f"take the data off {address_of(0)}"):
+            await place_catalog(control)
+        assert (await open_rings(control, ())).scheme == Scheme(2, 2)
+
+    play(scenario, 4)
+
+
+@pytest.mark.parametrize("prefix", [DATA_RINGS, METADATA_RINGS])
+def test_a_single_copy_on_several_drives_is_rejected(play, prefix):
+    async def narrowed(newest):
+        shape = {"partitions_count": newest.partitions_count, "version": newest.version + 1}
+        return assign(newest.members, newest, width=1, **shape)
+
+    async def scenario(control):
+        with pytest.raises(InvalidRing, match="single copy"):
+            await publish_ring(control, prefix, narrowed, is_final=True)
+
+    play(scenario, 4)
+
+
+def test_a_node_with_data_that_an_earlier_release_recorded_as_new_is_admitted_at_its_start(play):
+    async def scenario(control):
+        await set_out(control, "n0", NEW)
+        settings = ClusterSettings(peer_address=address_of(0), join=(address_of(0),))
+        await record_address(control, "n0", settings, is_held=True)
+        assert (await list_nodes(control))["n0"].is_data_node
+
+    play(scenario, 4)
+
+
+def test_the_plan_names_what_a_second_node_costs_before_and_after_it_is_added(play):
+    async def scenario(control):
+        await add_node(control, 1, 1, NEW)
+        ask = changes(control, count=2).carry_out
+        preview = await ask(ChangeRequest(add="n1", is_trial=True))
+        await ask(ChangeRequest(add="n1"))
+        await place_catalog(control)
+        await move_shards(control)
+        for plan in (preview, await ask(PLAN)):
+            redundancy, space = plan.warnings
+            assert "data survives the loss of 1 drive instead of 2" in redundancy
+            assert "the catalog has 2 replicas instead of 3" in redundancy
+            assert "2 times their size instead of 1.5" in space
+
+    play(scenario, 6)
+
+
+def test_a_drain_is_finished_when_the_shards_the_catalog_and_etcd_have_moved(play):
+    async def scenario(control):
+        old, both = await place_catalog(control), [address_of(0), address_of(1)]
+
+        async def unfinished(catalog, members):
+            handler = changes(
+                control, count=2, led=reports(catalog), forget_etcd=keep_etcd, members=members
+            )
+            plan = await handler.carry_out(PLAN)
+            assert plan.is_in_place == ("the data is balanced" in plan_lines(plan))
+            return "" if plan.is_in_place else " ".join(plan.unfinished) or "shards"
+
+        assert await unfinished(old, both) == ""
+        await set_out(control, "n1", DRAINED)  # The node that took the request has crashed here.
+        assert "about to be published" in await unfinished(old, both)
+        await update_ring(control)
+        await move_shards(control)
+        assert (
+            await unfinished(old, both[:1]) == "the catalog is not in place yet: 8 partitions left"
+        )
+        new = await place_catalog(control)
+        assert await unfinished(new, both) == f"etcd is moving off {address_of(1)}"
+        assert await unfinished(new, both[:1]) == ""
+        await control.delete(BALANCED_RING)
+        assert await unfinished(new, both[:1]) == "shards"
+
+    play(scenario, 1, 1)
+
+
+def test_a_drained_node_is_removed_only_when_nothing_needs_it(play):
+    async def scenario(control):
+        remove = ChangeRequest(drain="n0", is_gone=True)
+        await add_node(control, 1, 1)
+        await changes(control, count=2).carry_out(ChangeRequest(drain="n0"))
+        led = reports(await place_catalog(control))
+        revision = await control.revision()
+        for handler, cause in (
+            (changes(control, count=2, led=led), "its drain has not finished"),
+            (changes(control, count=2, down=[0]), "8 catalog partitions have no quorum"),
+            (changes(control, count=2, down=[0], led=led), "some objects cannot be read"),
+        ):
+            with pytest.raises(InvalidArgument, match=cause):
+                await handler.carry_out(remove)
+        assert await control.revision() == revision
+        await move_shards(control)
+        await changes(control, count=2, led=led).carry_out(remove)
+        assert (await list_nodes(control))["n0"].out == REMOVED
+
+    play(scenario, 4)
+
+
+def test_a_node_that_died_before_it_got_a_vote_can_be_removed(play):
+    async def scenario(control):
+        led = reports(await place_catalog(control))
+        await add_node(control, 1, 1)
+        assert (await place_catalog(control)).width == 2
+        handler = changes(control, count=2, down=[1], led=led)
+        await handler.carry_out(ChangeRequest(drain="n1", is_gone=True))
+        assert (await list_nodes(control))["n1"].out == REMOVED
+
+    play(scenario, 1)
+
+
+@pytest.mark.parametrize("is_drained", [True, False])
+def test_only_a_drain_makes_a_cluster_small_on_purpose(play, is_drained):
+    async def scenario(control):
+        if is_drained:
+            plan = await changes(control, count=3).carry_out(ChangeRequest(drain="n2"))
+            assert (plan.tiebreakers, plan.is_shrunk) == ((address_of(2),), False)
+        await changes(control, count=3, down=[2]).carry_out(ChangeRequest(drain="n2", is_gone=True))
+        assert (await changes(control, count=2).carry_out(PLAN)).is_shrunk == is_drained
+
+    play(scenario, 1, 1, 1)
