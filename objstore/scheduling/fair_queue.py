@@ -283,18 +283,25 @@ class FairQueue:
         for lane in self._waiting:
             while lane.queue and not lane.queue[0].still_waits(now):
                 lane.queue.popleft()
-            for request in [one for one in lane.serving if now - one.step_at > _STUCK_S]:
-                self.end(request)
+        self._end_stuck_steps()
         self._is_review_due = bool(self._waiting)
         if self._waiting:
             self._release_soon()
             asyncio.get_running_loop().call_later(LONG_WAIT_S, self._review)
+
+    def _end_stuck_steps(self) -> None:
+        """Cover every lane, because a step in service reduces the share of the others even if its own lane has no waiter."""
+        begun_by = monotonic() - _STUCK_S
+        stuck = [one for lane in self._serving for one in lane.serving if one.step_at < begun_by]
+        for request in stuck:
+            self.end(request)
 
     async def follow_limit(self, report: Callable[[Samples], Awaitable[Limits]]) -> None:
         """While the process is busy, report its lanes and apply their limits. Forget idle tenants."""
         since = monotonic()
         while await self._has_tenants.wait():
             await asyncio.sleep(until_tick(TICK_S))
+            self._end_stuck_steps()  # Otherwise they would count as client load, which slows background jobs.
             lanes = {
                 (name, lane is tenant.large): lane
                 for name, tenant in self._tenants.items()

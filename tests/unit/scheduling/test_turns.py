@@ -136,6 +136,41 @@ def test_a_stuck_step_holds_up_its_lane_only_for_a_moment(clock):
     asyncio.run(story())
 
 
+@pytest.mark.parametrize("stuck_tenants", [1, 3])
+def test_stuck_steps_do_not_reduce_the_share_of_another_tenant(clock, stuck_tenants):
+    async def admitted(stuck):
+        scheduler = Scheduler(MemoryBudget())
+        for tenant in range(stuck):
+            await opened(scheduler, str(tenant)).begin(0.004)
+        clock.now += 60
+        tickets = [opened(scheduler, "busy") for _ in range(1000)]
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(one.begin(REQUEST_S)) for one in tickets]
+            await asyncio.sleep(2 * fair_queue.LONG_WAIT_S)
+            count = sum(task.done() for task in tasks)
+            for task in tasks:
+                task.cancel()
+        return count
+
+    assert run_in_virtual_time(admitted(stuck_tenants)) == run_in_virtual_time(admitted(0))
+
+
+def test_a_stuck_step_stops_counting_as_load_although_nothing_waits(monkeypatch):
+    async def no_limits(_samples):
+        return {}
+
+    async def story():
+        monkeypatch.setattr(fair_queue, "monotonic", asyncio.get_running_loop().time)
+        queue = fair_queue.FairQueue()
+        request = fair_queue.Request(queue.join("a", is_large=False))
+        assert queue.try_start(request, REQUEST_S)
+        async with background(lambda: queue.follow_limit(no_limits)):
+            await asyncio.sleep(60)
+            assert queue.busy_s < 6
+
+    run_in_virtual_time(story())
+
+
 @pytest.mark.parametrize(
     ("waited_s", "is_gone", "reason"),
     [(0.1, True, None), (0.9, True, "closed"), (24, False, None), (26, False, "too long")],
