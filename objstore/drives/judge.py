@@ -17,13 +17,20 @@ from msgspec.structs import replace
 
 from objstore import timeouts
 from objstore.consensus import ReplicaId
-from objstore.drives.probes import probe_drive, probe_link
+from objstore.drives.probes import probe_drive, probe_link, retest_drive
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.model.names import DriveId
 from objstore.replication.background import Background, Pending
 from objstore.storage.drive import Drive
 from objstore.storage.posix_drive import PosixDrive
-from objstore.storage.verdict import REPORT_DELAY_S, Costs, DriveReport, is_hanging, judge_speed
+from objstore.storage.verdict import (
+    REPORT_DELAY_S,
+    Costs,
+    DriveReport,
+    Retest,
+    is_hanging,
+    judge_speed,
+)
 from objstore.tasks import until_tick
 
 if TYPE_CHECKING:
@@ -133,10 +140,12 @@ class DriveJudge:
         work = self._sleep.work()
         is_active = is_open or work != self._probed_work or any(one.slow for one in reports)
         writes = is_active or any(drive.checks.pause_s > _SLOW_CHECK_S for drive in drives)
+        retests = any(one.slow not in {"", "link"} for one in reports)
         for drive in drives:
             drive.checks.pause_s = 0.0
             if drive not in self._probes:
-                self._probes[drive] = background.start(partial(probe_drive, drive, writes=writes))
+                probe = partial(_probe, drive, writes=writes, retests=retests)
+                self._probes[drive] = background.start(probe)
         if self.cluster is not None and None not in self._probes and is_active:
             self._probes[None] = background.start(partial(probe_link, self.cluster.storage_peers()))
         self._unprobed_rounds, self._probed_work = 0, work
@@ -159,6 +168,14 @@ class DriveJudge:
                     if not one.slow and one.stalled_s <= limit_s
                 ),
             )
+
+
+async def _probe(drive: PosixDrive, *, writes: bool, retests: bool) -> float:
+    """Return the cost of the general probe. The retest goes into the drive's report first, so one round judges both."""
+    cost = await probe_drive(drive, writes=writes)
+    retest = await retest_drive(drive) if retests else Retest()
+    drive.report = replace(drive.report, retest=retest)
+    return cost
 
 
 def _beside(drive: PosixDrive, drives: Sequence[PosixDrive]) -> list[DriveReport]:

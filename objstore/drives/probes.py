@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
@@ -18,11 +18,14 @@ from objstore.model.limits import KIB, MIB
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import BulkMethod
 from objstore.sqlite.ballast import SUFFIX
+from objstore.storage.flow import OPERATION_BYTES_MIN, Flow
 from objstore.storage.layout import TMP_NAME
 from objstore.storage.posix_drive import PosixDrive
+from objstore.storage.publish import replace_file
+from objstore.storage.verdict import Retest
 from objstore.survey import time_test_file
 
-__all__ = ["ECHO", "probe_drive", "probe_link"]
+__all__ = ["ECHO", "probe_drive", "probe_link", "retest_drive"]
 
 ECHO: Final = BulkMethod[None, None]("link.echo", 10.0, is_control=True)
 """Returns its payload. As a control method, it does not wait behind shards."""
@@ -34,6 +37,8 @@ _DISTANCE_S_MAX: Final = 0.04
 """A longer round trip is taken for the queue of a narrow link or of a busy node, and is excused only once."""
 _LINK_COST_MIN: Final = 0.001
 _FREE_BYTES_MIN: Final = 16 * MIB
+_RETEST_NAME: Final = "retest"
+_HEADER_BYTES: Final = 4 * KIB
 
 
 async def probe_drive(drive: PosixDrive, *, writes: bool) -> float:
@@ -50,6 +55,39 @@ async def probe_drive(drive: PosixDrive, *, writes: bool) -> float:
             return await drive.run(lambda: _time_read(drive.directory, may_fill=has_space))
         return await drive.run(lambda: measure(MIB if has_space else 0))
     return 0.0
+
+
+async def retest_drive(drive: PosixDrive) -> Retest:
+    """Time one write and one read with the steps that a shard needs. Return zeros after an error.
+
+    Their size is the one that `Flow` counts for every smaller operation, so no request has a higher cost per MiB.
+    """
+    path = drive.directory / TMP_NAME / _RETEST_NAME
+
+    def cost_of(operation: Callable[[], object], flow: Flow) -> float:
+        before, begun_s = flow.moved_bytes, monotonic()
+        operation()
+        return (monotonic() - begun_s) * MIB / (OPERATION_BYTES_MIN + flow.moved_bytes - before)
+
+    def read() -> None:
+        with path.open("rb", buffering=0) as file:
+            file.read(_HEADER_BYTES)
+            file.read(OPERATION_BYTES_MIN)
+
+    def measure(size_bytes: int) -> Retest:
+        data = os.urandom(size_bytes)
+        try:
+            write_cost = cost_of(lambda: replace_file(path, data), drive.writes)
+            with path.open("rb") as file:
+                machine.forget_pages(file.fileno())
+            return Retest(read=cost_of(read, drive.reads), write=write_cost)
+        finally:
+            path.unlink(missing_ok=True)
+
+    with suppress(ObjstoreError, OSError):
+        has_space = (await drive.usage()).takes(_FREE_BYTES_MIN)
+        return await drive.run(lambda: measure(OPERATION_BYTES_MIN if has_space else _HEADER_BYTES))
+    return Retest()
 
 
 def _time_read(directory: Path, *, may_fill: bool) -> float:

@@ -12,9 +12,9 @@ from typing import Final
 
 from objstore.model.limits import KIB, MIB
 
-__all__ = ["Flow"]
+__all__ = ["OPERATION_BYTES_MIN", "Flow"]
 
-_OPERATION_BYTES_MIN: Final = 512 * KIB
+OPERATION_BYTES_MIN: Final = 512 * KIB
 """A smaller operation counts as this size, because seeks and syncs dominate it."""
 _PAUSE_DECAY: Final = 0.7
 
@@ -41,7 +41,7 @@ class Flow:
         self.pause_s = max(self.pause_s, took_s)
         self._busy_s += took_s
         self.moved_bytes += size_bytes
-        self._counted_bytes += max(size_bytes, _OPERATION_BYTES_MIN)
+        self._counted_bytes += max(size_bytes, OPERATION_BYTES_MIN)
 
     def take_cost(self) -> float:
         """Return the seconds per MiB since the last call, or 0 if no operation has ended."""

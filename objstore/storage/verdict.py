@@ -13,7 +13,7 @@ import msgspec
 
 from objstore.timeouts import Timeouts
 
-__all__ = ["REPORT_DELAY_S", "Costs", "DriveReport", "is_hanging", "judge_speed"]
+__all__ = ["REPORT_DELAY_S", "Costs", "DriveReport", "Retest", "is_hanging", "judge_speed"]
 
 REPORT_DELAY_S: Final = 4.0
 """The time in which the other nodes report a stall that they share."""
@@ -35,6 +35,16 @@ class Costs(NamedTuple):
     """Of the best network link of the drive's node."""
 
 
+class Retest(NamedTuple):
+    """Seconds per MiB of one read and one write that resemble those of requests, or 0 if nothing was measured.
+
+    The general probe averages both over more bytes, so it can pass a drive that requests would find slow again at once.
+    """
+
+    read: float = 0.0
+    write: float = 0.0
+
+
 class DriveReport(msgspec.Struct, frozen=True, array_like=True):
     """The measurements of a drive and the verdict on its speed, as its node publishes them."""
 
@@ -45,6 +55,8 @@ class DriveReport(msgspec.Struct, frozen=True, array_like=True):
     costs: Costs = Costs()
     stalled_s: float = 0.0
     pause_s: float = 0.0
+    retest: Retest = Retest()
+    """Measured with the last probe, if any drive of the store was slow."""
 
 
 def is_hanging(
@@ -88,6 +100,8 @@ def judge_speed(
         return new[kind] > max(floor, factor * median_high(others)) + (0 if own.slow else excuse)
 
     found = next((name for kind, name in enumerate(Costs._fields) if exceeds(kind)), "")
+    if not found and _fails_retest(own, [*local, *remote]):
+        found = own.slow
     is_link = own.slow == "link" or (not own.slow and own.costs.link > max(floor, own.costs.probe))
     if not (found or (new.link if is_link else new.probe)):
         return own  # Only a probe clears a drive, because requests avoid it.
@@ -96,3 +110,18 @@ def judge_speed(
     if own.rounds + 1 < (_SLOW_ROUNDS if found else _RECOVERED_ROUNDS):
         return msgspec.structs.replace(own, rounds=own.rounds + 1)
     return msgspec.structs.replace(own, slow=found, rounds=0)
+
+
+def _fails_retest(own: DriveReport, others: Sequence[DriveReport]) -> bool:
+    """Return whether a slow drive is still slow at the kind of operation that caused its verdict."""
+    if own.slow in {"", "link"}:
+        return False
+
+    def cost_of(report: DriveReport) -> float:
+        # The probe of an idle store only reads, so a verdict by probe also needs a fast read.
+        return report.retest.write if own.slow == "write" else report.retest.read
+
+    # A node that runs an older release, or has yet to learn of the verdict, has only its general probe.
+    costs = [cost for one in others if (cost := cost_of(one) or one.costs.probe)]
+    floor, factor = _RECOVERED
+    return bool(costs) and cost_of(own) > max(floor, factor * median_high(costs))

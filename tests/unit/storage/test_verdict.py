@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from objstore.storage.verdict import Costs, DriveReport, is_hanging, judge_speed
+from objstore.storage.verdict import Costs, DriveReport, Retest, is_hanging, judge_speed
 from objstore.timeouts import Timeouts
 
 FAST = Costs(0.004, 0.008, 0.005, 0.01)
@@ -26,6 +26,27 @@ def test_only_a_lasting_difference_is_slow_and_only_probes_clear_it(kind):
     assert after(([bad] * 4 + [FAST]) * 9) == ""
     assert after([Costs()] * 99, slow=kind) == kind
     assert after([FAST] * 3, slow=kind) == ""
+
+
+@pytest.mark.parametrize(
+    ("slow", "retest", "peers", "stays"),
+    [
+        ("read", Retest(read=0.12, write=0.01), Retest(0.01, 0.06), True),
+        ("read", Retest(read=0.01, write=0.5), Retest(0.01, 0.06), False),
+        ("write", Retest(read=0.01, write=0.2), Retest(0.01, 0.02), True),
+        ("write", Retest(read=0.01, write=0.2), Retest(0.01, 0.15), False),
+        ("probe", Retest(read=0.24, write=0.01), Retest(0.01, 0.02), True),
+        ("read", Retest(read=0.12, write=0.01), Retest(), True),  # The others run an older release.
+        ("link", Retest(read=0.12, write=0.2), Retest(0.01, 0.02), False),
+    ],
+)
+def test_drive_is_cleared_by_the_operation_that_was_slow(slow, retest, peers, stays):
+    """The general probe passes in every case."""
+    probed = FAST._replace(read=0.0, write=0.0, probe=0.04)
+    report = DriveReport(slow, costs=probed, retest=retest)
+    for _ in range(9):
+        report = judge_speed(report, probed, [DriveReport(costs=FAST, retest=peers)] * 3, [], 0.0)
+    assert report.slow == (slow if stays else "")
 
 
 def test_hard_disk_among_ssds_is_not_slow():
