@@ -19,6 +19,7 @@ from typing import Final
 import xxhash
 
 from objstore.cli.output import suggest
+from objstore.cli.swap.comparison import first_file_not_in_store
 from objstore.cli.swap.findings import UNFINISHED, Findings
 from objstore.cli.swap.old_files import (
     CHUNK_BYTES,
@@ -69,6 +70,8 @@ class Cleanup:
                 "the store is damaged, or not all of its volumes are named",
                 next_step=f"for details, run: {suggest('check', *self._volumes)}",
             )
+        if outcome.content is None:
+            self._require_in_store()
         findings = Findings(directories, record)
         findings.read_settings()
         self.findings = [one.text for one in findings.unacknowledged() if one.label != UNFINISHED]
@@ -104,6 +107,20 @@ class Cleanup:
         refuse(CLEANUP_REFUSALS, state, self._directories)
         return record
 
+    def _require_in_store(self) -> None:
+        """Without the import's digest, only the store can show that no plain file was edited under its old size and date."""
+        for drive in self._drives:
+            if not drive.has_unverified_content:
+                continue
+            if file := first_file_not_in_store(
+                drive.volume, self._record.buckets, self._directories
+            ):
+                raise StartupError(
+                    f"{file} does not match its object in the store, so it may have been edited since the import",
+                    f"the digest of the imported files is missing, because there is no {OUTCOME.name} that has it",
+                    next_step=_BY_HAND,
+                )
+
     def _require_unchanged(self, check: Callable[[_Drive], bool]) -> None:
         for drive in filterfalse(check, self._drives):
             cause = (
@@ -128,6 +145,11 @@ class _Drive:
             pass  # Some network filesystems cannot lock a directory.
         self._has_begun = not has_minio_data(self.volume) and self._list.exists()
         self._verified, self._is_plain = (0, 0), is_plain(self.volume)
+
+    @property
+    def has_unverified_content(self) -> bool:
+        """Whether the drive has plain files, which no earlier run has verified and listed."""
+        return self._is_plain and not self._has_begun
 
     def verify(self, content: int | None) -> bool:
         """Return whether the drive has the imported files and no others. Writes nothing."""

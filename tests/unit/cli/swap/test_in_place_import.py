@@ -106,6 +106,36 @@ def test_the_old_files_are_removed_only_while_the_store_has_everything(volume, t
     assert inspect_store([volume / STORE_NAME])[1] == {"tmp", "empty", "made"}
 
 
+@pytest.mark.parametrize("note", [None, b"{}"])
+@pytest.mark.parametrize("name", ["tmp/a/b", "tmp/in-parts"])
+def test_without_the_digest_the_cleanup_compares_plain_files_with_the_store(volume, note, name):
+    parts = [bytes(5 << 20), b"end"]
+    digests = b"".join(hashlib.md5(part).digest() for part in parts)
+    metadata = {
+        "meta": {"etag": f"{hashlib.md5(digests).hexdigest()}-2"},
+        "parts": [{"number": n, "size": len(part)} for n, part in enumerate(parts, 1)],
+    }
+    write(volume / ".minio.sys/buckets/tmp/in-parts/fs.json", json.dumps(metadata).encode())
+    write(volume / "tmp/in-parts", b"".join(parts))
+    start(volume)
+    outcome = volume / STORE_NAME / "objstore-minio-outcome.json"
+    outcome.unlink()
+    if note:
+        outcome.write_bytes(note)
+    file = volume / name
+    status, original = file.stat(), file.read_bytes()
+
+    def replace_content(content):
+        file.write_bytes(content)
+        os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+    replace_content(original[:-1] + b"!")
+    assert f"{file} does not match its object" in refusal(volume)
+    replace_content(original)
+    assert command("cleanup-minio", volume)[0] == 0
+    assert not file.exists()
+
+
 def test_failures_stop_the_start_until_they_are_accepted(volume):
     write(volume / "tmp/a/b", b"damaged")
     with pytest.raises(StartupError, match=r"report.jsonl\ntmp/a/b"):
