@@ -49,6 +49,7 @@ class OtherJob(msgspec.Struct, frozen=True):
     """The remaining work and time of a running rebuild or rebalance."""
     total: int | None = None
     is_paused: bool = False
+    """A paused rebalance also has `is_running`, because it has not finished."""
     parts: list[OtherJob] = []
     """The unfinished work by subject, such as a bucket, which is the `name`. Each node reports up to 100."""
     is_blocked: bool = False

@@ -282,7 +282,8 @@ class Rebalancer(HealingJob):
         status = await self._running_status(Goal(ring_version=version))
         throttle = await read_throttle(self._control)
         error = obstacle(await read_progress(self._control), version, throttle)
-        part = replace(status, is_paused=not throttle, error=error)
+        status = replace(status, is_paused=not throttle)
+        part = replace(status, error=error)
         return replace(status, parts={f"rebalance or drain to ring {version}": part})
 
     def gauges(self) -> Iterator[Gauge]:

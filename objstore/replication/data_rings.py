@@ -93,10 +93,10 @@ class DataRings:
         known = {member.drive for each in self._rings.values() for member in each.members}
         self.leaving = frozenset(known.difference(active))
 
-    @property
-    def first_scheme(self) -> Scheme:
-        """The scheme of large objects in the store's oldest ring."""
-        return self._schemes[min(self._rings)].large
+    def earlier_schemes(self, since_version: int) -> list[Scheme]:
+        """Return the schemes of large objects in this ring and the later ones, oldest first, without the current scheme."""
+        used = (self._schemes[one].large for one in sorted(self._rings) if one >= since_version)
+        return [scheme for scheme in dict.fromkeys(used) if scheme != self.scheme]
 
     def schemes_at(self, ring_version: int) -> Schemes:
         if ring_version not in self._schemes:

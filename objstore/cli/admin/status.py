@@ -107,7 +107,9 @@ def _status_lines(
         yield f"{name}: {problem}"
     running = "waits for the server" if cluster.state == "stopped" else "is running"
     for job in (*activity.jobs, *activity.other_jobs) if activity else ():
-        if job.is_running:
+        if job.is_paused:
+            yield f"Job {job.name} is paused{work_text(job)}"
+        elif job.is_running:
             yield f"Job {job.name} {running}{work_text(job)}"
         if job.error:
             yield f"Job {job.name} failed and is being retried: {job.error}"

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.rings import is_balanced
+from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import require_enough, store_drive_tolerance, store_tolerance
 from objstore.config.root_keys import RootKeys, find_root_keys_on, stored_root_keys
 from objstore.config.settings import Settings
@@ -189,12 +189,11 @@ async def startup_notices(
     control: ControlStore, rings: DataRings, directories: DataDirectories
 ) -> list[str]:
     """Return the banner lines about a pending rebalance and about a store that was copied while it ran."""
-    notices = []
-    before = rings.first_scheme
-    if before.width != rings.scheme.width and not await is_balanced(control, rings.version):
-        notices.append(
-            f"              Existing data is being converted in the background from: {describe(before)}"
-        )
+    balanced = await control.get(BALANCED_RING)
+    notices = [
+        f"              Existing data is being converted in the background from: {describe(before)}"
+        for before in rings.earlier_schemes(int(balanced.value) if balanced else 1)
+    ]
     if directories.is_live_copy and not is_overlaid(directories.listed[0].directory):
         notices.append(await _repair_live_copy(directories))
     return notices

@@ -28,7 +28,7 @@ def test_more_drives_make_the_next_ring(tmp_path):
             assert (rings.version, rings.scheme) == (2, Scheme(1, 2))
             assert rings.homes(b"block", 1, 3) == ("a",)
             assert set(rings.homes(b"block", 2, 3)) == {"a", "b", "c"}
-            assert rings.first_scheme == Scheme(1, 0)
+            assert (rings.earlier_schemes(1), rings.earlier_schemes(2)) == ([Scheme(1, 0)], [])
             rings = await open_rings(control, ["a", "b"])
             assert (rings.version, rings.scheme) == (2, Scheme(1, 2))
             assert (await read_rings(control)).version == 2
