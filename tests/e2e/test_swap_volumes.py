@@ -316,7 +316,7 @@ def test_the_refusal_of_a_full_volume_leads_to_an_import(way, site, small_volume
     elif way == "link":
         place.symlink_to(second)
     else:
-        site.environment |= dict(re.findall(r"(MINIO_\w+)=(on)", site.said))
+        site.environment |= dict(re.findall(r"(OBJSTORE_\w+)=(on)", site.said))
     with site.server(volume) as code:
         assert code is None, site.said
         assert site.run("cleanup-minio", volume) == 0

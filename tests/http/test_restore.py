@@ -435,8 +435,8 @@ def test_command_line_names_the_option_that_destroys_data(server, s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
     s3.put_object(Bucket=bucket, Key="k", Body=b"only copy")
     for options, code, text in (
-        (["--dry-run"], 1, "add --allow-data-loss"),
-        ([], 1, "add --allow-data-loss"),
+        (["--dry-run"], 1, "`pitr restore --allow-data-loss`"),
+        ([], 1, "`pitr restore --allow-data-loss`"),
         (["--allow-data-loss"], 0, "cannot bring back"),
     ):
         result = CliRunner().invoke(cli, line + options, env=keys, standalone_mode=False)

@@ -91,7 +91,7 @@ IMPORT_REFUSALS: Final[_Refusals] = {
         "there is nothing to import: the volumes have neither MinIO's data nor a store",
         (
             f"mount and name the directories that contain {MINIO_NAME} or {STORE_NAME}. "
-            "To create an empty store, start the server without OBJSTORE_IMPORT_MINIO"
+            "To create an empty store, unset OBJSTORE_IMPORT_MINIO for the server"
         ),
     ),
     State.SHARED: (
