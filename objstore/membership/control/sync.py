@@ -31,7 +31,7 @@ from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
 from objstore.tasks import Pacer, TaskScope, gather
 
-__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync"]
+__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "await_current"]
 
 LAG_S: Final = 1.0
 BEHIND_S: Final = 10.0
@@ -62,6 +62,17 @@ class _Lag:
 
     position: Position
     since_s: float
+
+
+async def await_current(mirror: EtcdMirror) -> None:
+    """Delay a start while the mirror is behind, so that the node serves requests as soon as it announces that it is ready.
+
+    The wait is bounded, because an operator needs the node's status to find out why it stays behind.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(BEHIND_S):
+            while mirror.is_behind:  # noqa: ASYNC110 - the flag has no event
+                await asyncio.sleep(_POLL_S)
 
 
 class PeerSync:

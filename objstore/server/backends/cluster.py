@@ -41,6 +41,7 @@ from objstore.membership.control.etcd_members import EtcdMembersJob
 from objstore.membership.control.restored_buckets import RestoredBuckets
 from objstore.membership.control.serving_leases import ServingLeases
 from objstore.membership.control.store import ClusterControl
+from objstore.membership.control.sync import await_current
 from objstore.membership.health.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
 from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
 from objstore.membership.health.redundancy import RedundancyHandler
@@ -294,6 +295,8 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     differences = await diagnosis.differing_settings()
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
+    process.readiness.step = "catching up with the changes of the other nodes"
+    await await_current(control)
     out_after_s = settings.storage.drive_out_after_s
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
