@@ -34,6 +34,7 @@ FEATURES = (
     "e2e/test_merge.py",
     "e2e/test_presigned_operations.py",
     "e2e/test_restart.py",
+    "e2e/test_root_key_rotation.py",
     "e2e/test_rules_of_objects_and_lists.py",
     "e2e/test_rules_servers_get_wrong.py",
     "e2e/test_setup_commands.py",

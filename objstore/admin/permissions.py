@@ -36,6 +36,7 @@ _OF_ROOT: Final = frozenset(
         "objstore:PutBucketQuota",
         "objstore:ApplySetup",
         "objstore:ExportSetup",
+        "objstore:RotateRootKeys",
     }
 )
 """What no policy can give to others."""

@@ -138,7 +138,7 @@ _MINIO_KEYS = (
 SECTIONS: Final = {
     "Run": "serve status top healthcheck version",
     "Buckets": "bucket search share watch import lifecycle compression report target warehouse",
-    "Access": "user key policy access account ldap limit apply setup",
+    "Access": "user key root-key policy access account ldap limit apply setup",
     "Protection": "pitr snapshot backup restore replication master-key tolerance clock",
     "Maintenance": "job drive scrub check locate capacity cluster bench",
     "Migrate from MinIO": "server review-minio cleanup-minio install-minio",
@@ -154,6 +154,7 @@ _LAZY_COMMANDS: Final = {
     **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
     **dict.fromkeys(("explain", "locate", "search", "share"), "admin.api_commands"),
     "status": "admin.status",
+    "root-key": "admin.root_keys",
     **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
     **dict.fromkeys(("limit", "top"), "admin.limits"),
     **dict.fromkeys(("apply", "setup"), "admin.setup"),

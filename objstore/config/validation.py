@@ -31,7 +31,7 @@ from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 from objstore.storage.system import FAILURES
 from objstore.survey import responding
 
-__all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "website_problems"]
+__all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "root_key_problems", "website_problems"]
 
 _DEAD_DRIVE = (*FAILURES, errno.ENOTCONN, errno.ESTALE, errno.ENODEV, errno.ENXIO)
 _ACCESS_KEY = re.compile(r"[A-Za-z0-9._-]{3,128}", re.ASCII)
@@ -320,9 +320,7 @@ def _keys(settings: Settings) -> Iterator[str]:
     if bool(access.root_access_key) != bool(access.root_secret_key):
         yield "root_access_key and root_secret_key must be set together"
     if access.root_access_key:
-        if not ROOT_ACCESS_KEY.fullmatch(access.root_access_key):
-            yield "root: an access key has 3 to 128 ASCII characters, without spaces, `/`, `,` or `=`"
-        yield from _secret_key("root", access.root_secret_key)
+        yield from root_key_problems(access.root_access_key, access.root_secret_key)
     for user in access.users:
         if not _ACCESS_KEY.fullmatch(user.access_key):
             yield f"accounts: {user.name}: an access key has 3 to 128 of A-Z, a-z, 0-9, `.`, `_` and `-`"
@@ -330,6 +328,12 @@ def _keys(settings: Settings) -> Iterator[str]:
     yield from _repeated("name", (user.name for user in access.users))
     keys = [user.access_key for user in access.users]
     yield from _repeated("access_key", [*keys, access.root_access_key] if keys else [])
+
+
+def root_key_problems(access_key: str, secret_key: Secret) -> Iterator[str]:
+    if not ROOT_ACCESS_KEY.fullmatch(access_key):
+        yield "root: an access key has 3 to 128 ASCII characters, without spaces, `/`, `,` or `=`"
+    yield from _secret_key("root", secret_key)
 
 
 def _secret_key(who: str, secret_key: Secret) -> Iterator[str]:

@@ -188,7 +188,7 @@ class DriveMonitor:
         control: ControlOnDrives,
         replicas: ReplicasOnDrives,
         *,
-        on_return: Callable[[DataDirectory], None],
+        on_return: Callable[[DataDirectory], Awaitable[None]],
     ) -> None:
         self._dirs = directories
         self._control = control
@@ -455,7 +455,7 @@ class DriveMonitor:
         replicas.join(data_dir, is_new=instead_of != data_dir.drive_id)
         data_dir.replaces = DriveId("")
         self._dirs.put_into_service(data_dir)
-        self._on_return(data_dir)
+        await self._on_return(data_dir)
         _log.info(
             "drive_returned", directory=data_dir.path, drive=data_dir.drive_id, was=instead_of
         )

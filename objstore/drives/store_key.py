@@ -56,6 +56,7 @@ __all__ = [
     "inspect_store_key",
     "is_reset_requested",
     "open_store_key",
+    "read_store_keys",
 ]
 
 RESET_FILE: Final = f"{STORE_KEY_FILE}.reset"
@@ -188,6 +189,11 @@ def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyRep
         c for c in copies if (key is None or c.key != key) and (recorded or c.problem != _MISSING)
     ]
     return KeyReport([f"{copy!r}; the next start replaces it" for copy in bad])
+
+
+def read_store_keys(directories: Iterable[Path]) -> list[Secret]:
+    """Return the keys in the files of these directories, whether they are correct or not. May block."""
+    return [Secret(copy.key.hex()) for copy in _read_copies(directories) if copy.key is not None]
 
 
 # --- choosing a copy

@@ -41,6 +41,7 @@ from objstore.iam.records import (
     item_key,
     kind_of,
 )
+from objstore.iam.root_rotation import ROTATION_KEY
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
@@ -111,6 +112,7 @@ class Directory(RecordStore):
         fixed_secret: Callable[[str], str | None],
         settings: Settings,
         on_rate_limit: Callable[[Subject, RateLimit | None], None],
+        on_root_rotation: Callable[[bytes | None], object] = id,
     ) -> None:
         self.sealer = sealer
         super().__init__(control, ControlView(control, IAM, jitter=jitter, on_change=self._apply))
@@ -139,6 +141,7 @@ class Directory(RecordStore):
         """The clock by which service accounts expire."""
         self._on_rate_limit = on_rate_limit
         """Called for each limit that is loaded, changed or removed."""
+        self._on_root_rotation = on_root_rotation
 
     # --- lookups in memory
 
@@ -397,6 +400,12 @@ class Directory(RecordStore):
         await self._view.wait_for(write)
 
     def _apply(self, change: Change) -> None:
+        if change.key == ROTATION_KEY:
+            self._on_root_rotation(change.value)
+        else:
+            self._apply_record(change)
+
+    def _apply_record(self, change: Change) -> None:
         """Apply one change. Any change can affect permissions, so all cached callers are dropped."""
         account, kind = kind_of(change.key)
         if kind is None:

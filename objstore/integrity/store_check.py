@@ -19,6 +19,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_records import DriveRecord, slot_of
 from objstore.drives.file_owners import require_readable
 from objstore.drives.read_only import read_files, require_unchanged
+from objstore.drives.root_key_copies import inspect_root_keys
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
@@ -180,6 +181,7 @@ def _check(directories: Sequence[Path]) -> StoreCheck:
             checked.problem = str(error)
     present = [checked.directory for checked, _ in by_slot.values()]
     result.key_problems = inspect_store_key(layout.control_file, present).problems
+    result.key_problems += inspect_root_keys(layout.control_file, present)
     result.directories += _not_named(layout, directories, by_slot.keys())
     for partition, agreement, text in compare_replicas(_homes(layout.metadata, readings), readings):
         result.partitions[agreement] += 1

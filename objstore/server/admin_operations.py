@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from objstore.admin.activity import activity_operation, throttle_operations
 from objstore.admin.capacity import capacity_operation
@@ -19,6 +20,7 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
+from objstore.admin.root_keys import root_key_operation
 from objstore.admin.setup import setup_operations
 from objstore.admin.store import HealthRequest, StoreView
 from objstore.admin.targets import TargetsApi
@@ -97,6 +99,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     ).operations()
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
+    yield _root_keys(backend, path)
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
     names = path.gateway.directory, path.gateway.identities, path.gateway.registry
     yield from setup_operations(setup_runner(backend, path))
@@ -116,6 +119,12 @@ def _explain(backend: Backend, path: RequestPath) -> Operation:
         serve=explainer.explain,
         action="objstore:ExplainObject",
     )
+
+
+def _root_keys(backend: Backend, path: RequestPath) -> Operation:
+    manager, gateway = backend.root_key_manager, path.gateway
+    rotate = partial(manager.rotate, path.control)
+    return root_key_operation(rotate, manager.problems, gateway.identities, gateway.directory)
 
 
 def _compression(path: RequestPath) -> CompressionApi:

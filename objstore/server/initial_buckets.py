@@ -66,7 +66,8 @@ async def retrying(step: Callable[[], Awaitable[T]]) -> T:
 
 
 def _root_call(path: RequestPath) -> Call:
-    root = path.gateway.identities.identity_of(path.parts.root_keys.access_key)
+    identities = path.gateway.identities
+    root = identities.identity_of(identities.root.access_key)
     return Call(identity=root, now=path.parts.clock.now())
 
 

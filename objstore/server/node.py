@@ -454,6 +454,7 @@ def _notices(
     if len(backend.rings.current.members) > 1:
         yield f"Lost drives   {protection}, at full redundancy"
     yield from backend.notices
+    yield from backend.root_key_manager.notices()
     if notice := pauses.notice():
         yield f"PAUSED        {notice} with this store's --data and --url"
     if not settings.dev:

@@ -33,7 +33,7 @@ _log = structlog.get_logger("objstore.node")
 
 def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
     gateway, parts, services = path.gateway, path.parts, path.gateway.services
-    root = gateway.identities.caller_of(parts.root_keys.access_key)
+    root = gateway.identities.caller_of(gateway.identities.root.access_key)
 
     def call(bucket: BucketRecord) -> Call:
         bucket = replace(bucket, policy=b"")  # It cannot bind the file that may replace it.

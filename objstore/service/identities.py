@@ -1,4 +1,4 @@
-"""Identity lookup by access key: root and the users in the settings, which are fixed at startup, and IAM users.
+"""Identity lookup by access key: root, the users in the settings, and IAM users.
 
 IDs derive from the name alone, so a user keeps its buckets when its key changes.
 """
@@ -41,7 +41,7 @@ class UserEntry:
 
 
 class Identities:
-    """In-memory lookup by access key. Keys that are fixed at startup take precedence."""
+    """In-memory lookup by access key. The keys of root and of the settings take precedence."""
 
     def __init__(
         self,
@@ -56,12 +56,25 @@ class Identities:
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._names: dict[str, str] = {}
+        self.root = UserEntry(ROOT, "", "", is_root=True)
+        """The current root keys."""
         for user in users:
-            self._secrets[user.access_key] = user.secret_key
-            self._callers[user.access_key] = dataclasses.replace(
-                account_caller(_identity(user)), has_minio_denies=has_minio_denies
-            )
-            self._names[account_named(user.name)] = user.name
+            self._add(user)
+
+    def replace_root(self, root: UserEntry) -> None:
+        """Accept other root keys instead of the current ones."""
+        self._secrets.pop(self.root.access_key, None)
+        self._callers.pop(self.root.access_key, None)
+        self._add(root)
+
+    def _add(self, user: UserEntry) -> None:
+        self._secrets[user.access_key] = user.secret_key
+        self._callers[user.access_key] = dataclasses.replace(
+            account_caller(_identity(user)), has_minio_denies=self.anonymous.has_minio_denies
+        )
+        self._names[account_named(user.name)] = user.name
+        if user.is_root:
+            self.root = user
 
     def display_name(self, account: str) -> str:
         """Return the name of an account by its canonical ID, or an empty string for an unknown one."""

@@ -208,6 +208,7 @@ ADDED = {
         ],
     ),
     "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
+    "node.root_keys": (Method, [b""], [pack({"fingerprints": ["f"], "problems": ["p"]})]),
     "cluster.finalize": (Method, [b""], [pack({"level": 2, "previous": 1})]),
     "cluster.problems": (
         Method,

@@ -38,6 +38,7 @@ OWN_VERBS = {
     "master-key": "protect rewrap rotate",
     "pitr": "window",
     "replication": "resync",
+    "root-key": "rotate",
     "scrub": "dismiss",
     "setup": "export schema",
     "snapshot": "credentials diff",
@@ -70,7 +71,7 @@ IRREVERSIBLE = {
         "cluster remove",
         "cluster resolve",
     ),
-    *("pitr window", "snapshot remove", "master-key protect"),
+    *("pitr window", "snapshot remove", "master-key protect", "root-key rotate"),
     *("clock", "drive retire", "pitr restore", "scrub dismiss", "target skip", "tolerance"),
     *("apply", "cleanup-minio", "snapshot restore", "snapshot schedule set"),
 }

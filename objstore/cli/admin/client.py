@@ -74,6 +74,7 @@ _TYPE: Final = "application/x-www-form-urlencoded"
 _HOST: Final = "localhost"
 _PAGE_ITEMS: Final = 1000
 _UNKNOWN_KEY: Final = "InvalidClientTokenId"
+_WRONG_SECRET: Final = "SignatureDoesNotMatch"  # noqa: S105 - an error code
 _BUSY: Final = frozenset({"ServiceUnavailable", "SlowDown"})
 _BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
@@ -99,20 +100,19 @@ async def administration(
     if url is None and not _is_store(settings):
         _require_responding(settings)  # Nothing else shows which store is meant.
     own = of_main_store(settings.storage.dirs)
-    keys = None if profile is not None else stored_root_keys(settings.access, own)
-    if keys is None and profile is None:
+    keys = [] if profile is not None else stored_root_keys(settings.access, own)
+    if not keys and profile is None:
         access = replace(settings.access, **MinioVariables(os.environ).root_keys())
         settings, keys = replace(settings, access=access), stored_root_keys(access, ())
-    if keys is None:
+    if not keys:
         if dirs and url is None:
             _require_store(settings)
         yield await _connect(settings, url, config, aws_credentials(profile))
         return
     served_at = url or own_url(os.environ, config)
     send = _over_http(served_at, is_verified=url is not None)
-    client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
     try:
-        await client("sts", "GetCallerIdentity")
+        client = await _sign_in(keys, send, urlsplit(served_at).netloc)
     except (OSError, http.client.HTTPException, RequestError) as error:
         # A server that hangs during its start may not have locked the directories yet.
         is_there = isinstance(error, RequestError) and (
@@ -146,7 +146,21 @@ async def _open_stopped(
         async def start_job(name: str, subject: str) -> None:
             await jobs.enter_async_context(background(partial(node.run_job, name, subject)))
 
-        yield AdminClient(keys, _in_process(node.app), start_job=start_job)
+        yield AdminClient(node.root_keys, _in_process(node.app), start_job=start_job)
+
+
+async def _sign_in(candidates: Sequence[RootKeys], send: _Send, host: str) -> AdminClient:
+    """Return a client with the first keys that the server accepts. A key file may be outdated, or edited by hand."""
+    for keys in candidates:
+        client = AdminClient(keys, send, host=host)
+        try:
+            await client("sts", "GetCallerIdentity")
+        except RequestError as error:
+            if keys is candidates[-1] or error.code not in {_UNKNOWN_KEY, _WRONG_SECRET}:
+                raise
+        else:
+            break
+    return client
 
 
 async def _connect(
@@ -227,7 +241,8 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
         return StartupError(
             f"{url} did not accept the root credentials: {error}",
             next_step="pass the server's S3 endpoint with --url, and check that --data or --config belong to that server. "
-            f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}",
+            f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}. "
+            "After a rotation, remove the old keys from the environment and the settings",
         )
     step = "start the server, or correct --url" + (f"; {_STOPPED}" if source else "")
     return StartupError(f"cannot connect to {url}: {error}", next_step=step)
@@ -306,6 +321,11 @@ class AdminClient:
     def signed_with(self, access_key: str, secret_key: str) -> AdminClient:
         keys = Credentials(access_key, Secret(secret_key), "")
         return AdminClient(keys, self._send, host=self._host)
+
+    def use_keys(self, access_key: str, secret_key: str) -> None:
+        """Sign all later requests with other keys."""
+        self._keys = Credentials(access_key, Secret(secret_key), "")
+        self.access_key = access_key
 
     def derived_secret(self, access_key: str) -> str:
         """Return a secret key that only the caller can compute again. The hash is slow, because its key may be a password."""

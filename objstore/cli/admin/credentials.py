@@ -62,6 +62,6 @@ def _profile(name: str) -> dict[str, str]:
 
 def trial_credentials(*, has_target: bool) -> list[Credentials]:
     """Return the keys of the servers that `make run` and `serve --dev` start."""
-    keys = None if has_target else stored_root_keys(AccessSettings(), [Path("data")])
-    found = [] if keys is None else [Credentials(keys.access_key, keys.secret_key, "./data")]
+    keys = [] if has_target else stored_root_keys(AccessSettings(), [Path("data")])
+    found = [Credentials(one.access_key, one.secret_key, "./data") for one in keys]
     return [*found, Credentials(DEV_ACCESS_KEY, Secret(DEV_SECRET_KEY), "development mode")]

@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from objstore.cluster.drive_records import slot_of
-from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
+from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE, key_file_text, read_key_copies
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.minio_notes import SETTINGS
 from objstore.drives.read_only import read_files, require_unchanged
+from objstore.drives.root_key_copies import saved_rotation
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
 from objstore.integrity.backup.database_copy import copy_databases
@@ -178,6 +179,7 @@ def _take(
         raise StartupError(
             "the backup's copy of the control store cannot be read", next_step="try again"
         )
+    _update_root_keys(layout.control_file, list(targets.values()))
     databases = check_databases(layout, {d.drive_id: target for d, target in targets.items()})
     warnings, damaged = _database_faults(sources, layout, databases, skipped)
     if inspect_store_key(layout.control_file, list(targets.values())).is_lost:
@@ -267,6 +269,15 @@ def _copy_keys(targets: Mapping[Path, Path]) -> None:
             replace_file(target / name, content)
     if errors and not any((target / ROOT_KEYS_FILE).exists() for target in targets.values()):
         raise errors[0]
+
+
+def _update_root_keys(control_file: Path, targets: Sequence[Path]) -> None:
+    """Replace the copies of revoked root keys, which a drive may have if it missed their rotation."""
+    rotation = saved_rotation(control_file, targets)
+    for copy in read_key_copies(targets):
+        if rotation is not None and not copy.is_missing and copy.pair != rotation.pair:
+            with writing(copy.file):
+                replace_file(copy.file, key_file_text(rotation.pair).encode())
 
 
 def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:

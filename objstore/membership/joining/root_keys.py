@@ -2,16 +2,17 @@
 
 They are in the control store, encrypted with the cluster secret. Only nodes have that secret, and their drives hold the keys
 anyway. The item is authenticated, so it determines the correct store key, and the copies in a node's directories are repaired
-from it. A lost item is recreated from those copies.
+from it. A lost item is recreated from those copies. After a rotation, `objstore.iam.root_rotation` determines the root keys, and
+the item follows it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import tempfile
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 
 import msgspec
@@ -24,10 +25,10 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.root_keys import (
     ROOT_KEYS_FILE,
     KeyOrigin,
+    KeyPair,
     RootKeys,
-    copy_root_keys,
     find_root_keys,
-    find_root_keys_on,
+    new_key_pair,
     stored_root_keys,
 )
 from objstore.config.settings import AccessSettings, Secret
@@ -38,12 +39,19 @@ from objstore.drives.store_key import (
     is_reset_requested,
     open_store_key,
 )
+from objstore.iam.root_rotation import ROTATION_KEY, open_rotation, read_rotation
 from objstore.iam.sealing import Sealer
-from objstore.model.errors import CorruptRecord
+from objstore.model.errors import CorruptRecord, Unavailable
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 
-__all__ = ["record_root_key", "seal_keys_of", "shared_root_keys", "unseal_root_keys"]
+__all__ = [
+    "record_root_key",
+    "replace_shared_pair",
+    "seal_keys_of",
+    "shared_root_keys",
+    "unseal_root_keys",
+]
 
 
 class _Keys(msgspec.Struct, frozen=True):
@@ -55,10 +63,9 @@ class _Keys(msgspec.Struct, frozen=True):
 async def shared_root_keys(
     control: ControlStore,
     secrets: Sequence[ClusterSecret],
-    access: AccessSettings,
     directories: Sequence[Path],
 ) -> RootKeys:
-    """Return the root keys for this node. Keys in the settings take precedence. Raises `StartupError`."""
+    """Return the stored root keys of the cluster, and give each directory the store key. Raises `StartupError`."""
     item = await control.get(ROOT_KEYS_KEY)
     if item is None or (
         is_reset_requested(directories) and not _opening(await _sealed(control, secrets), secrets)
@@ -77,16 +84,23 @@ async def shared_root_keys(
         Secret(keys.store_key),
     )
     await adopt_store_key(control, directories, shared.store_key)
-    await asyncio.to_thread(copy_root_keys, shared, directories)
-    if access.root_access_key:
-        return replace(
-            shared,
-            access_key=access.root_access_key,
-            secret_key=access.root_secret_key,
-            origin=KeyOrigin.GIVEN,
-            file=None,
-        )
+    if rotation := await read_rotation(control, shared.store_key):
+        shared = rotation.apply(shared)
+        await replace_shared_pair(control, secrets, rotation.pair)
     return shared
+
+
+async def replace_shared_pair(
+    control: ControlStore, secrets: Sequence[ClusterSecret], pair: KeyPair
+) -> None:
+    """Remove revoked root keys from the items. The rotation overrides them, so a failure is left to the next start."""
+    with suppress(Unavailable):
+        for item, secret in product(await control.list(ROOT_KEYS_KEY), secrets):
+            if text := _open(item.value, secret):
+                keys = msgspec.json.decode(text, type=_Keys)
+                if (keys.access_key, Secret(keys.secret_key)) != pair:
+                    sealed = _seal_keys(pair, Secret(keys.store_key), secret)
+                    await control.put(item.key, sealed, expected_revision=item.revision)
 
 
 async def record_root_key(control: ControlStore, node: NodeId, access_key: str) -> None:
@@ -101,21 +115,19 @@ async def seal_keys_of(
 ) -> bytes:
     """Return the item for the keys of a standalone store that becomes a cluster. Raises `StartupError`."""
     store_key = await open_store_key(control, directories)
-    root = await asyncio.to_thread(find_root_keys_on, AccessSettings(), directories, is_dev=False)
-    return _seal_keys(root, store_key, secret)
+    rotation = await read_rotation(control, store_key)
+    root = await asyncio.to_thread(find_root_keys, directories) if rotation is None else rotation
+    return _seal_keys(root.pair, store_key, secret)
 
 
 def _make(directories: Sequence[Path], store_key: Secret, secret: ClusterSecret) -> bytes:
     """Return the item for the stored root keys, or for new ones. These are not stored yet: another node may be first."""
-    root = stored_root_keys(AccessSettings(), directories)
-    if root is None:
-        with tempfile.TemporaryDirectory(prefix="objstore-keys-") as folder:
-            root = find_root_keys(AccessSettings(), Path(folder), is_dev=False)
-    return _seal_keys(root, store_key, secret)
+    stored = stored_root_keys(AccessSettings(), directories)
+    return _seal_keys(stored[0].pair if stored else new_key_pair(), store_key, secret)
 
 
-def _seal_keys(root: RootKeys, store_key: Secret, secret: ClusterSecret) -> bytes:
-    keys = _Keys(root.access_key, root.secret_key.reveal(), store_key.reveal())
+def _seal_keys(pair: KeyPair, store_key: Secret, secret: ClusterSecret) -> bytes:
+    keys = _Keys(pair.access_key, pair.secret_key.reveal(), store_key.reveal())
     return _seal(msgspec.json.encode(keys).decode(), secret)
 
 
@@ -186,9 +198,11 @@ def unseal_root_keys(content: Mapping[str, bytes], secrets: Sequence[ClusterSecr
     for _, text in _opening(items, secrets).values():
         keys = msgspec.json.decode(text, type=_Keys)
         secret_key, store_key = Secret(keys.secret_key), Secret(keys.store_key)
-        return RootKeys(
+        shared = RootKeys(
             keys.access_key, secret_key, KeyOrigin.STORED, Path(ROOT_KEYS_FILE), store_key
         )
+        rotation = open_rotation(content.get(ROTATION_KEY), store_key)
+        return shared if rotation is None else rotation.apply(shared)
     raise StartupError(
         "the cluster secret cannot decrypt the cluster's root keys",
         next_step="use the cluster secret file of a running node",

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
@@ -24,7 +24,7 @@ from objstore.cluster.feature_level import FeatureGate, register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
-from objstore.config.root_keys import copy_root_keys
+from objstore.config.root_keys import KeyPair, RootKeys, configured_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.cluster_drives import ClusterDrives, register_drives
@@ -48,7 +48,11 @@ from objstore.membership.health.redundancy import RedundancyHandler
 from objstore.membership.health.report import HealthChecks
 from objstore.membership.health.voter_survey import ClusterSurvey
 from objstore.membership.joining.auto_encryption import record_auto_encryption
-from objstore.membership.joining.root_keys import record_root_key, shared_root_keys
+from objstore.membership.joining.root_keys import (
+    record_root_key,
+    replace_shared_pair,
+    shared_root_keys,
+)
 from objstore.membership.joining.standalone_migration import forget_control
 from objstore.membership.local.catalog import open_catalog
 from objstore.membership.local.drive_rollback import RollbackCheck
@@ -73,8 +77,14 @@ from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.cluster_join import join_cluster_node
-from objstore.server.backends.interface import Backend, in_service, with_inline_limit
-from objstore.server.request_path import Process, RequestPath
+from objstore.server.backends.interface import (
+    Backend,
+    in_service,
+    key_directories,
+    with_inline_limit,
+)
+from objstore.server.request_path import Mode, Process, RequestPath
+from objstore.server.root_keys import RootKeyManager
 from objstore.server.workers.denials import gather_from_nodes
 from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
@@ -184,6 +194,7 @@ class ClusterBackend(Backend):
             "earlier recoveries": partial(emptied_partitions, self.control),
             "the members of etcd": self.etcd.node.hanging_members,
             "the drives": partial(drive_problems, self.inventory),
+            "the root keys": self.root_key_manager.problems,
         }
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
@@ -261,6 +272,30 @@ async def open_control_plane(
     return peers, etcd, leases, directories
 
 
+async def _open_root_keys(
+    control: ControlStore,
+    secrets: Sequence[ClusterSecret],
+    settings: Settings,
+    directories: DataDirectories,
+    peers: Peers,
+    diagnosis: Diagnosis,
+) -> RootKeyManager:
+    retrying, paths = RetryingControlStore(control), in_service(directories)
+    keys = shared = await shared_root_keys(retrying, secrets, paths)
+    if configured := configured_root_keys(settings.access, is_dev=False):
+        keys = replace(configured, store_key=shared.store_key)
+    manager = RootKeyManager(control, keys, shared.pair, key_directories(directories, Mode.SERVER))
+    await manager.start(paths)
+    diagnosis.settings = shared_settings(settings, manager.keys)
+
+    async def on_change(current: RootKeys, stored: KeyPair) -> None:
+        diagnosis.settings = shared_settings(settings, current)
+        await replace_shared_pair(control, secrets, stored)
+
+    manager.join(peers, on_change)
+    return manager
+
+
 async def open_cluster(process: Process, settings: Settings) -> Backend:
     """Join the cluster. Return when every metadata partition has a leader."""
     secrets, diagnosis = _secrets(settings), Diagnosis(process.readiness)
@@ -281,17 +316,16 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
     await drives.poll()
     rings = await open_rings(retrying, ())
-    root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))
+    root_keys = await _open_root_keys(control, secrets, settings, directories, peers, diagnosis)
 
-    def on_return(site: DataDirectory) -> None:
-        copy_root_keys(root_keys, [site.directory])
+    async def on_return(site: DataDirectory) -> None:
         etcd.home.join()
+        await root_keys.add_directory(site.directory)
 
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
-    await record_root_key(retrying, directories.node_id, root_keys.access_key)
+    await record_root_key(retrying, directories.node_id, root_keys.keys.access_key)
     await record_auto_encryption(retrying, directories.node_id, is_set=settings.kms.auto_encryption)
-    diagnosis.settings = shared_settings(settings, root_keys)
     differences = await diagnosis.differing_settings()
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)
@@ -307,7 +341,8 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         drives=drives,
         distance=drives.distance,
         rings=rings,
-        root_keys=root_keys,
+        root_keys=root_keys.keys,
+        root_key_manager=root_keys,
         jobs=[
             MarkOutJob(
                 control,

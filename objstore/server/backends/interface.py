@@ -25,7 +25,8 @@ from objstore.observability.health import Readiness
 from objstore.replication.protection import protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
-from objstore.server.request_path import RequestPath, Stores
+from objstore.server.request_path import Mode, RequestPath, Stores
+from objstore.server.root_keys import KeyDirectories, RootKeyManager
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.writes_in_flight import WritesInFlight
 from objstore.survey import responding
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
 
-__all__ = ["Backend", "in_service", "with_inline_limit"]
+__all__ = ["Backend", "in_service", "key_directories", "with_inline_limit"]
 
 
 @dataclass(kw_only=True)
@@ -55,6 +56,7 @@ class Backend(Stores, ABC):
     writes: WritesInFlight
     directories: DataDirectories
     inventory: DriveInventory
+    root_key_manager: RootKeyManager
     drive_mark_out: DriveMarkOutJob | None = None
     """None if the catalog has no replicas."""
     jobs: Sequence[Job] = ()
@@ -88,6 +90,7 @@ class Backend(Stores, ABC):
                 "the server": Diagnosis(readiness).problems,
                 "the rebalance": rebalance,
                 "the drives": lambda: slow_drives(self.inventory),
+                "the root keys": self.root_key_manager.problems,
             },
             fault_tolerance=self.tolerance_handler().report,
         )
@@ -159,6 +162,14 @@ class Backend(Stores, ABC):
 
 def in_service(directories: DataDirectories) -> list[Path]:
     return responding(site.directory for site in directories.listed if site.drive is not None)
+
+
+def key_directories(directories: DataDirectories, mode: Mode) -> KeyDirectories:
+    return KeyDirectories(
+        in_service=lambda: in_service(directories),
+        are_asleep=lambda: directories.is_asleep(),  # noqa: PLW0108 - the node replaces that attribute later
+        is_read_only=mode is Mode.OFFLINE_READ,
+    )
 
 
 def with_inline_limit(settings: Settings, default_bytes: int) -> Settings:

@@ -12,7 +12,6 @@ from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_marks import Marks
-from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Settings
 from objstore.drives.control_store import open_control
 from objstore.drives.degraded import Availability
@@ -134,8 +133,8 @@ async def open_multidrive(
     directories.finish_bootstrap()
     root_keys = await load_root_keys(settings, control, directories, process.mode)
 
-    def on_return(site: DataDirectory) -> None:
-        copy_root_keys(root_keys, [site.directory])
+    async def on_return(site: DataDirectory) -> None:
+        await root_keys.add_directory(site.directory)
 
     async def place_catalog(marks: Marks) -> None:
         await replicas.place([site.drive_id for site in directories.listed])
@@ -154,7 +153,8 @@ async def open_multidrive(
         inventory=inventory,
         drives=directories.drives,
         rings=rings,
-        root_keys=root_keys,
+        root_keys=root_keys.keys,
+        root_key_manager=root_keys,
         notices=await startup_notices(control, rings, directories),
         host=replicas.coordinator,
         replicas=replicas,

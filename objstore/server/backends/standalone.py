@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -15,21 +16,31 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import require_enough, store_drive_tolerance, store_tolerance
-from objstore.config.root_keys import RootKeys, find_root_keys_on, stored_root_keys
+from objstore.config.root_keys import (
+    ROOT_KEYS_FILE,
+    KeyOrigin,
+    RootKeys,
+    configured_root_keys,
+    find_root_keys,
+    read_key_copies,
+)
 from objstore.config.settings import Settings
 from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
 from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.file_owners import foreign_files, foreign_files_error
 from objstore.drives.read_only import read_only
+from objstore.drives.root_key_copies import differing_copies
 from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
+from objstore.iam.root_rotation import read_rotation
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import describe
-from objstore.server.backends.interface import Backend, in_service
+from objstore.server.backends.interface import Backend, in_service, key_directories
 from objstore.server.request_path import Mode, Process
+from objstore.server.root_keys import RootKeyManager
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.timed_system import TimedSystem
@@ -134,7 +145,7 @@ async def store_initial_tolerances(
 
 async def load_root_keys(
     settings: Settings, control: ControlStore, directories: DataDirectories, mode: Mode
-) -> RootKeys:
+) -> RootKeyManager:
     """Read or create the root keys. They are kept in every directory that holds the catalog."""
     paths = in_service(directories)
     if mode is not Mode.SERVER and is_reset_requested(paths):
@@ -145,9 +156,32 @@ async def load_root_keys(
     load = find_store_key if mode is Mode.OFFLINE_READ else open_store_key
     store_key = await load(control, paths)
     holders = paths if directories.is_replicated else paths[:1]
-    keys = stored_root_keys(settings.access, paths) if mode is Mode.OFFLINE_READ else None
-    keys = keys or find_root_keys_on(settings.access, holders, is_dev=settings.dev)
-    return replace(keys, store_key=store_key)
+    keys = configured_root_keys(settings.access, is_dev=settings.dev)
+    if keys is None and (rotation := await read_rotation(control, store_key)):
+        keys = RootKeys(*rotation.pair, KeyOrigin.STORED)
+    if keys is None:
+        keys = await asyncio.to_thread(find_root_keys, holders)
+        if mode is Mode.SERVER:
+            await asyncio.to_thread(_require_equal_copies, holders)
+    manager = RootKeyManager(
+        control,
+        replace(keys, store_key=store_key),
+        None if keys.is_configured else keys.pair,
+        key_directories(directories, mode),
+    )
+    await manager.start(holders)
+    return manager
+
+
+def _require_equal_copies(directories: Sequence[Path]) -> None:
+    """Before the first rotation, only the files have the root keys. Choosing one of them could bring leaked keys back."""
+    if difference := differing_copies(read_key_copies(directories)):
+        store = " ".join(f"--data {shlex.quote(str(directory))}" for directory in directories)
+        raise StartupError(
+            difference,
+            next_step=f"run `objstore-node root-key rotate {store}` to revoke all of them and get new keys, "
+            f"or delete each {ROOT_KEYS_FILE} that has the wrong keys",
+        )
 
 
 def add_health_checks(

@@ -35,6 +35,7 @@ from objstore.encryption.key_service import KeyService
 from objstore.iam.denials import DenialLog
 from objstore.iam.directory import Directory
 from objstore.iam.ldap_access import LdapAccess
+from objstore.iam.root_rotation import open_rotation
 from objstore.iam.sealing import Sealer
 from objstore.iam.sessions import Sessions
 from objstore.machine import ThreadPool, lower_thread_priority
@@ -88,6 +89,7 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
     clock: Clock
     trusted_time: ReadTrustedTime
     root_keys: RootKeys
+    """As of the start. `Identities.root` follows rotations."""
     metrics: Metrics
     host_id: bytes
     """24 bytes that identify this process. The first four start each of its request IDs."""
@@ -175,7 +177,7 @@ class Gateway(Struct, frozen=True):
         from objstore.api.minio.request import Backend  # noqa: PLC0415 - likewise
 
         parts = self.parts
-        status = partial(read_status, pages, parts.root_keys, parts.clock, self.edge.region)
+        status = partial(read_status, pages, self.identities, parts.clock, self.edge.region)
         public_host = urlsplit(parts.settings.listen.public_url).netloc
         backend = Backend(
             self.directory,
@@ -376,12 +378,19 @@ def _console_url(listen: ListenSettings) -> str:
 
 def _identities(parts: GatewayParts, scheduler: Scheduler) -> tuple[Directory, Identities]:
     settings, root = parts.settings, parts.root_keys
-    entries = [UserEntry(ROOT, root.access_key, root.secret_key.reveal(), is_root=True)]
+    entries = [_root_entry(root)]
     entries += [
         UserEntry(user.name, user.access_key, user.secret_key.reveal())
         for user in settings.access.users
     ]
     fixed = Identities(entries, has_minio_denies=settings.s3.minio_dialect)
+
+    def apply_rotation(value: bytes | None) -> None:
+        if rotation := open_rotation(value, root.store_key):
+            entry = _root_entry(rotation.apply(root))
+            fixed.replace_root(entry)
+            identities.replace_root(entry)
+
     directory = Directory(
         parts.control,
         Sealer(bytes.fromhex(root.store_key.reveal()), os.urandom),
@@ -391,5 +400,11 @@ def _identities(parts: GatewayParts, scheduler: Scheduler) -> tuple[Directory, I
         fixed_secret=fixed.fixed_secret,
         settings=settings,
         on_rate_limit=scheduler.accounts.set_limit,
+        on_root_rotation=apply_rotation,
     )
-    return directory, Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)
+    identities = Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)
+    return directory, identities
+
+
+def _root_entry(keys: RootKeys) -> UserEntry:
+    return UserEntry(ROOT, keys.access_key, keys.secret_key.reveal(), is_root=True)

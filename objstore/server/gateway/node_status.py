@@ -8,10 +8,10 @@ from collections.abc import MutableMapping
 from typing import Any, Final
 
 from objstore.api.app import Asgi
-from objstore.config.root_keys import RootKeys
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Clock
 from objstore.s3.signature.client import ClientSigner
+from objstore.service.identities import Identities
 
 __all__ = ["read_status"]
 
@@ -19,12 +19,13 @@ _EMPTY_SHA256: Final = hashlib.sha256().hexdigest()
 
 
 async def read_status(
-    endpoints: Asgi, root: RootKeys, clock: Clock, region: str, operation: str
+    endpoints: Asgi, identities: Identities, clock: Clock, region: str, operation: str
 ) -> Any:
     """Return the response of a GET operation, or None if this node lacks it. The caller must have authorized its client."""
     path = f"/_/api/v1/{operation}"
+    root = identities.root
     signer = ClientSigner(
-        root.access_key, root.secret_key.reveal(), region=region, service="s3", now=clock.now()
+        root.access_key, root.secret_key, region=region, service="s3", now=clock.now()
     )
     signed = {"host": "localhost", "x-amz-date": signer.timestamp}
     signed["authorization"] = signer.authorization("GET", path, "", signed, _EMPTY_SHA256)

@@ -36,9 +36,9 @@ def save(request, tmp_path):
 
 
 def test_root_keys(save):
-    """Operators edit this file to rotate the keys."""
+    """Operators of earlier releases edited this file to replace the keys."""
     file = save('access_key = "root"\nsecret_key = "the secret"\n', ROOT_KEYS_FILE)
-    keys = stored_root_keys(AccessSettings(), [file.parent])
+    (keys,) = stored_root_keys(AccessSettings(), [file.parent])
     assert (keys.access_key, keys.secret_key.reveal()) == ("root", "the secret")
 
 

@@ -10,8 +10,7 @@ import pytest
 from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.peers.secret import new_secret
-from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
-from objstore.config.settings import AccessSettings, Secret
+from objstore.config.root_keys import STORE_KEY_FILE, key_file_text
 from objstore.drives.store_key import RESET_FILE
 from objstore.membership.joining.root_keys import shared_root_keys
 from objstore.model.startup import StartupError
@@ -29,19 +28,14 @@ def test_nodes_that_start_at_once_have_the_same_keys(tmp_path):
             directory.mkdir()
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             first, second = await asyncio.gather(
-                *(shared_root_keys(control, [OLD], AccessSettings(), [d]) for d in directories)
+                *(shared_root_keys(control, [OLD], [d]) for d in directories)
             )
             assert first.secret_key.reveal() == second.secret_key.reveal()
             assert first.store_key.reveal() == second.store_key.reveal()
-            files = [(directory / ROOT_KEYS_FILE).read_text() for directory in directories]
-            assert files[0] == files[1]
-            assert first.secret_key.reveal() in files[0]
+            assert len({(directory / STORE_KEY_FILE).read_text() for directory in directories}) == 1
             assert not any(
                 first.secret_key.reveal().encode() in item.value for item in await control.list("")
             )
-            given = AccessSettings(root_access_key="me", root_secret_key=Secret("mine"))
-            own = await shared_root_keys(control, [OLD], given, directories)
-            assert (own.access_key, own.store_key.reveal()) == ("me", first.store_key.reveal())
 
     asyncio.run(scenario())
 
@@ -51,13 +45,13 @@ def test_a_node_finds_keys_that_another_one_made_just_now(tmp_path):
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            first = await shared_root_keys(control, [OLD], AccessSettings(), [])
+            first = await shared_root_keys(control, [OLD], [])
 
             async def nothing_yet(_prefix):
                 return []
 
             behind = SimpleNamespace(get=control.get, put=control.put, list=nothing_yet)
-            second = await shared_root_keys(behind, [OLD], AccessSettings(), [])
+            second = await shared_root_keys(behind, [OLD], [])
             assert second.store_key.reveal() == first.store_key.reveal()
 
     asyncio.run(scenario())
@@ -71,7 +65,7 @@ def test_a_new_cluster_secret_opens_the_keys_and_the_old_one_no_more(tmp_path, b
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
 
             async def start(*secrets):
-                return await shared_root_keys(control, secrets, AccessSettings(), [])
+                return await shared_root_keys(control, secrets, [])
 
             keys = await start(OLD)
             with pytest.raises(StartupError, match="a different cluster secret"):
@@ -92,9 +86,10 @@ def test_the_shared_keys_and_the_copies_of_a_node_repair_each_other(tmp_path):
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
 
             async def start(secret=OLD):
-                return await shared_root_keys(control, [secret], AccessSettings(), [tmp_path])
+                return await shared_root_keys(control, [secret], [tmp_path])
 
             keys, intact = await start(), file.read_bytes()
+            keys.file.write_text(key_file_text(keys.pair))
             await add_user(control, "app", bytes.fromhex(keys.store_key.reveal()))
             file.write_text("0" * 64)
             assert (await start(), file.read_bytes()) == (keys, intact)

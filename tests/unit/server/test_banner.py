@@ -45,7 +45,7 @@ def test_secret_is_shown_once_and_never_again(origin, times) -> None:
 
 def test_a_log_gets_no_secret_and_its_commands_work_all_the_same(tmp_path) -> None:
     """Output that no terminal shows is collected, kept for months, and read by people who may not read the store."""
-    keys = find_root_keys(SETTINGS.access, tmp_path, is_dev=False)
+    keys = find_root_keys([tmp_path])
     text = banner(SETTINGS, HERE, keys, ready_after_s=0.5, is_kept=True)
     assert keys.secret_key.reveal() not in text
     commands = text.partition("another terminal:")[2].partition("then with")[0]

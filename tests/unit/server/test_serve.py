@@ -22,7 +22,7 @@ import asyncio, fcntl, socket, sys, termios, time
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from objstore.model.startup import StartupError
-from objstore.config.root_keys import find_root_keys
+from objstore.config.root_keys import configured_root_keys
 from objstore.observability.metrics import Metrics
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.serve import run
@@ -66,7 +66,7 @@ async def open_node(settings, readiness):
         status = 503 if scope["path"] == "/ready" and readiness.problems() else 200
         await send({"type": "http.response.start", "status": status, "headers": [(b"Content-Length", b"2")]})
         await send({"type": "http.response.body", "body": b"ok"})
-    keys = find_root_keys(settings.access, settings.storage.dirs[0], is_dev=True)
+    keys = configured_root_keys(settings.access, is_dev=True)
     yield SimpleNamespace(
         app=app, readiness=readiness, root_keys=keys, notices=("a notice",), metrics=Metrics(), workers=None,
         console=LazyConsole(lambda: ConsoleApps(app, app)),
