@@ -924,6 +924,15 @@ declare namespace Api {
     homes: Array<Array<number>>;
     slots: Array<string>;
   };
+  type RootKeyRotationRequest = {
+    access_key?: string;
+    secret_key?: string;
+  };
+  type RotatedRootKeys = {
+    access_key: string;
+    secret_key: string;
+    problems: Array<Problem>;
+  };
   type SavingsRequest = {
     bucket: string;
     predicts?: boolean;

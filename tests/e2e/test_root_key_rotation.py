@@ -225,7 +225,6 @@ def test_a_cluster_rotates_after_its_upgrade_and_with_a_node_offline(tmp_path, g
         backup = store.run(
             CURRENT,
             "backup",
-            "--cluster",
             *store._peer_options(0),
             "--to",
             str(tmp_path / "backup"),

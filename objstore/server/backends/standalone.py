@@ -176,10 +176,10 @@ async def load_root_keys(
 def _require_equal_copies(directories: Sequence[Path]) -> None:
     """Before the first rotation, only the files have the root keys. Choosing one of them could bring leaked keys back."""
     if difference := differing_copies(read_key_copies(directories)):
-        store = " ".join(f"--data {shlex.quote(str(directory))}" for directory in directories)
+        paths = " --data ".join(shlex.quote(str(directory)) for directory in directories)
         raise StartupError(
             difference,
-            next_step=f"run `objstore-node root-key rotate {store}` to revoke all of them and get new keys, "
+            next_step=f"run `objstore-node root-key rotate --data {paths}` to revoke all of them and get new keys, "
             f"or delete each {ROOT_KEYS_FILE} that has the wrong keys",
         )
 
