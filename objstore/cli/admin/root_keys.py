@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from typing import BinaryIO, Final
 
-import click
-
 from objstore.cli.admin import api
 from objstore.cli.admin.access_keys import chosen_key, key_options
 from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
+from objstore.cli.options import command_group
 from objstore.cli.output import echo, echo_response, with_store
 
 __all__ = ["root_key"]
@@ -23,9 +22,7 @@ _STOPPED: Final = (
 )
 
 
-@click.group("root-key", help="Replace the root keys.")
-def root_key() -> None:
-    pass
+root_key: Final = command_group("root-key", "Replace the root keys.", "root-key rotate")
 
 
 @admin_command(
