@@ -76,7 +76,7 @@ CHANGING = {
     *("policy detach", "report start", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
     *("user add", "user remove", "job resume", "scrub dismiss", "replication resync"),
-    *("ldap attach", "ldap detach", "policy remove"),
+    *("ldap attach", "ldap detach", "policy remove", "root-key rotate"),
     *("snapshot add", "snapshot remove", "snapshot schedule set", "snapshot schedule remove"),
 }
 """Commands that have no reading form."""
