@@ -132,7 +132,7 @@ def test_two_nodes_shrink_to_one_by_the_steps_of_earlier_releases(cluster, patte
         lambda: cluster.cluster_command(1, "status").returncode == 1, "the node to be missed"
     )
     done = cluster.cluster_command(1, "recover", "--without", first)
-    assert done.returncode in {0, 1}, done
+    assert done.returncode == 0, done
     read(cluster, 1, pattern)
     cluster.client(1, config=CONFIG).create_bucket(Bucket="needs-etcd")
     assert [view.address for view in cluster.call(1, VIEWS)] == [second]

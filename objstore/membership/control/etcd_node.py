@@ -211,7 +211,9 @@ class EtcdNode:
         try:
             return len(await self.members())
         except Unavailable:
-            return self.configured_size()
+            # The successor of a drained node joins etcd before that node leaves it, so there may be one more member.
+            is_draining = any(record.out == DRAINED for record in self._peers.roster.records)
+            return min(len(self._nodes), self.configured_size() + is_draining)
 
     def configured_size(self) -> int:
         """Estimate the number of members from the records. A removed node may have left an even number."""

@@ -19,6 +19,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.membership.control.etcd_node import EtcdNode, NodeSetup
 from objstore.membership.control.location import ControlLocation
 from objstore.membership.control.removal import node_address
+from objstore.model.errors import Unavailable
 from tests.kit.fakes.peer_nodes import node
 
 
@@ -124,6 +125,19 @@ def test_a_drain_lacks_a_member_until_the_successor_has_joined(tmp_path, monkeyp
     assert asyncio.run(subject.node.missing()) == ()
     subject.record("abcd", d=DRAINED)
     assert asyncio.run(subject.node.missing()) == ("b:9002",)
+
+
+def test_a_drained_node_counts_as_a_member_while_etcd_cannot_list_them(tmp_path, monkeypatch):
+    """Otherwise `cluster recover` would take one of two members for a majority, and refuse to rebuild etcd."""
+
+    async def fail(_client):
+        raise Unavailable("the member waits for a quorum")
+
+    subject = Subject(tmp_path, monkeypatch)
+    monkeypatch.setattr("objstore.membership.control.etcd_node.member_nodes", fail)
+    for names, out, count in (("ab", "", 1), ("ab", DRAINED, 2), ("abc", DRAINED, 3)):
+        subject.record(names, a=out)
+        assert asyncio.run(subject.node.members_count()) == count
 
 
 def test_a_member_that_hangs_is_missing_and_a_problem(tmp_path, monkeypatch) -> None:
