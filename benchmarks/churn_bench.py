@@ -27,8 +27,8 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
+from objstore.cli.bench.local_server import free_port
 from objstore.model.limits import KIB, MIB
-from tests.kit.machines.ports import free_port
 from tests.kit.waiting import wait_until
 
 BUCKET: Final = "churn"
