@@ -129,6 +129,7 @@ def secret(*, is_json: bool) -> None:
 @click.option("--profile", metavar="NAME", help="Use the keys of this AWS profile on the S3 port.")
 @click.option(
     "--data",
+    "key_directories",  # Under the name `data`, `suggest` would add it to commands that need the peer port.
     multiple=True,
     type=PATH,
     metavar="DIR",
@@ -138,6 +139,7 @@ def secret(*, is_json: bool) -> None:
 def status(target: _Node, *, is_json: bool, strict: bool, **endpoint: object) -> int:
     from objstore.cli.cluster.status import ask_for_status, print_status, status_on_s3_port  # noqa: PLC0415
 
+    endpoint["data"] = endpoint.pop("key_directories")
     if any(endpoint.values()):
         invoke = click.get_current_context().invoke
         return int(

@@ -378,7 +378,7 @@ def test_bad_input_names_the_next_step(server, source, run_import, tmp_path, clo
         (run_import(source, "--bandwidth", "fast"), 2, "is not a size"),
         (run_import(source, "--verify", "--watch"), 2, "cannot be combined"),
         (run_import(source, "--iam", garbage), 2, "mc admin cluster iam export"),
-        (run_import(source, "--journal", garbage), 2, "name a new file"),
+        (run_import(source, "--journal", garbage), 2, "move the journal away"),
         (run_import(tmp_path, "--journal", tmp_path / "used"), 2, "another source"),
         (run_import(source, SOURCE_SECRET_KEY=""), 2, "set both"),
         (run_import(source, DESTINATION_SECRET_KEY="wrong"), 2, "check the secret key"),
