@@ -145,7 +145,8 @@ class LifeScenario:
         store, chance = self._store, self._chance
         count = min(chance.choice([1, 1, 1, 1, 2]), len(self._data_nodes) - 1)
         leaving = chance.sample(self._data_nodes, count)
-        self._note(f"CHANGE: {leaving} of {self._data_nodes} are drained and removed")
+        before = len(self._data_nodes)
+        self._note(f"CHANGE: the cluster shrinks from {before} to {before - count} nodes")
         for machine in leaving:
             if self._draining:
                 store.allow_layout(self._data_nodes)
