@@ -97,6 +97,7 @@ class Machine(Host):
 
     async def _serve(self, process: Process) -> None:
         MACHINE.set(self)
+        self.process.context.run(MACHINE.set, self)  # The RPC handlers run in this context.
         if self._settings.cluster.join:
             await self._serve_cluster(process)
         else:

@@ -151,12 +151,15 @@ class LifeScenario:
             if self._draining:
                 store.allow_layout(self._data_nodes)
             await self._drain(machine)
-        await self._until_balanced()
         for machine in leaving:
-            self._plan_crash()
-            await self._remove(machine)
-            if self._draining:
+            # A node that has just crashed can be removed like a lost one, which would be a fault and no change.
+            if not self._crash_share and chance.random() < 0.6:
+                await self._remove_as_soon_as_possible(machine)
+            else:
                 await self._until_balanced()
+                self._plan_crash()
+                await self._remove(machine)
+            self._draining.remove(machine)
 
     async def _drain(self, machine: Machine) -> None:
         self._data_nodes.remove(machine)
@@ -165,9 +168,21 @@ class LifeScenario:
 
     async def _remove(self, machine: Machine) -> None:
         store, request = self._store, ChangeRequest(drain=machine.address, is_gone=True)
-        store.retire(machine)
-        await self._command(request)
-        self._draining.remove(machine)
+        if self._chance.random() < 0.5:
+            store.retire(machine)
+            await self._command(request)
+        else:
+            await self._command(request)
+            self._retire_removed(machine)
+
+    async def _remove_as_soon_as_possible(self, machine: Machine) -> None:
+        """An impatient operator relies on the refusal of the command."""
+        await self._command(ChangeRequest(drain=machine.address, is_gone=True))
+        self._retire_removed(machine)
+
+    def _retire_removed(self, machine: Machine) -> None:
+        self._require_unneeded([machine], "`cluster remove` has accepted a running node")
+        self._store.retire(machine)
 
     async def _cancel_drain(self) -> None:
         machine = self._chance.choice(self._data_nodes)
