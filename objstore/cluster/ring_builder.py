@@ -239,7 +239,10 @@ async def cluster_metadata_ring(
     }
     data_drives = [member for member in members if member.node in storing]
     rule = await _replica_rule(control, data_drives, is_dry_run=change is not None)
-    count = listed_count - gateways
+    drained = {node for node, record in nodes.items() if record.out == DRAINED}
+    # A drained node that has left the ring never returns as a tiebreaker, so the ring must not wait for it.
+    emptied = () if newest is None else drained - {member.node for member in newest.members}
+    count = listed_count - gateways - len(emptied)
     staying = {member.node for member in members if not nodes[member.node].out}
     if newest is not None and len(staying) == 1:
         # A single data node keeps the catalog on its own drives. It needs no other node, so a drained one can be stopped.
@@ -253,7 +256,7 @@ async def cluster_metadata_ring(
         nodes_min=_WIDE if waits_for_five else max(1, min(METADATA_WIDTH, count)),
         rule=rule,
         out={node for node, record in nodes.items() if record.out},
-        drained={node for node, record in nodes.items() if record.out == DRAINED},
+        drained=drained,
     )
 
 
@@ -282,6 +285,9 @@ def ring_of_nodes(
     width = rule.replicas(members)
     if len(staying) < nodes_min:
         return None
+    tiebreakers = {node for node in reserve if node in drained or _has_only_fifth(newest, node)}
+    if with_fifth := _pair_with_tiebreaker(members, rule, staying & tiebreakers):
+        members, width = with_fifth, _WIDE
     return next_ring(
         newest,
         members,
@@ -289,6 +295,28 @@ def ring_of_nodes(
         width=width,
         is_striped=True,
     )
+
+
+def _has_only_fifth(ring: Ring | None, node: NodeId) -> bool:
+    """A removed tiebreaker can stay in the ring for a while, and must not get further replicas then."""
+    if ring is None or ring.width != _WIDE:
+        return False
+    return sum(member.node == node for member in ring.members) == 1
+
+
+def _pair_with_tiebreaker(
+    members: tuple[Member, ...], rule: ReplicaRule, leaving: Collection[NodeId]
+) -> tuple[Member, ...]:
+    """If two nodes will keep two replicas each, return their drives and one drive of the third node, which is `leaving`.
+
+    The drain then builds the final four replicas, and the removal of the third node only drops the fifth. With one replica on
+    each node, the removal would leave two until the others were built. Return nothing for any other layout.
+    """
+    pair = [member for member in members if member.node not in leaving]
+    if len(leaving) != 1 or rule.replicas(pair) != _TWO_ON_EACH:
+        return ()
+    third = [member for member in members if member.node in leaving]
+    return sort_members([*pair, *third[:1]])
 
 
 def migrated_metadata_ring(newest: Ring | None, drive: DriveId, node: NodeId) -> Ring:

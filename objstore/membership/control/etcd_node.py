@@ -351,8 +351,10 @@ class EtcdNode:
                 await self.admit()
 
     def _have_all_registered(self) -> bool:
-        registered = {record.address for record in self._peers.roster.records}
-        return registered.issuperset(self._peers.addresses)
+        """An initial node that is down is no peer of a converted store, but it is still expected."""
+        roster = self._peers.roster
+        registered = {record.address for record in roster.records}
+        return registered.issuperset([*roster.founders, *self._peers.addresses])
 
     async def remove_abandoned_learners(self) -> None:
         """Raises `Unavailable`."""

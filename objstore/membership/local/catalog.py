@@ -11,7 +11,7 @@ from typing import Final
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.failure_detector import Health
-from objstore.cluster.nodes import list_nodes
+from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
@@ -63,7 +63,8 @@ async def open_catalog(
     register_acknowledged(peers.router, node.host, node.transport.leader_commits)
     node.register(peers.router)
     replicas.register(peers.router)
-    await stack.enter_async_context(supervised(partial(node.run, [publisher(peers.others)])))
+    jobs = [publisher(peers.others, sites.node_id)]
+    await stack.enter_async_context(supervised(partial(node.run, jobs)))
     await node.map.loaded()
     for store in stores:
         node.host.add(store)
@@ -99,8 +100,13 @@ async def startup_step(
     return f"waiting for {', '.join(sorted(missing))} to create the catalog of the new cluster: start the missing nodes"
 
 
-def publisher(others: Sized) -> Callable[[ControlStore], Coroutine[None, None, None]]:
-    """Return the coordinator job that publishes the metadata ring. `others` is the live list of peers."""
+def publisher(
+    others: Sized, own: str = ""
+) -> Callable[[ControlStore], Coroutine[None, None, None]]:
+    """Return the coordinator job that publishes the metadata ring. `others` is the live list of peers.
+
+    `own` is the ID of this node. It stays the coordinator if it is removed while it runs, but no longer counts.
+    """
     checked: tuple[int, int] | None = None
 
     async def publish(control: ControlStore) -> None:
@@ -110,7 +116,10 @@ def publisher(others: Sized) -> Callable[[ControlStore], Coroutine[None, None, N
             return
         if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
             return  # The nodes of the first ring are still creating its replicas.
-        decide = partial(cluster_metadata_ring, control, listed_count=1 + len(others))
+        records = (await list_nodes(control)).values()
+        is_removed = any(one.node_id == own and one.out == REMOVED for one in records)
+        listed_count = len(others) if is_removed else 1 + len(others)
+        decide = partial(cluster_metadata_ring, control, listed_count=listed_count)
         with suppress(RingPostponed):  # The next admission changes the revision.
             await publish_ring(control, METADATA_RINGS, decide)
         checked = inputs

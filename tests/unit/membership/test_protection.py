@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from functools import partial
 
 import msgspec
@@ -23,8 +24,10 @@ from objstore.cluster.rings import (
 )
 from objstore.cluster.tolerance import store_tolerance
 from objstore.config.settings import ClusterSettings
+from objstore.membership.local.catalog import publisher
 from objstore.membership.local.drives import record_address
 from objstore.membership.nodes.changes import ChangeRequest
+from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument
 from objstore.model.objects import Scheme
@@ -296,5 +299,48 @@ def test_only_a_drain_makes_a_cluster_small_on_purpose(play, is_drained):
             assert (plan.tiebreakers, plan.is_shrunk) == ((address_of(2),), False)
         await changes(control, count=3, down=[2]).carry_out(ChangeRequest(drain="n2", is_gone=True))
         assert (await changes(control, count=2).carry_out(PLAN)).is_shrunk == is_drained
+
+    play(scenario, 1, 1, 1)
+
+
+def replicas_by_node(ring):
+    """Return how many replicas of a partition each node has. It must be the same for all partitions."""
+    (counts,) = {
+        tuple(sorted(Counter(ring.members[drive].node for drive in row).items()))
+        for row in ring.rows()
+    }
+    return dict(counts)
+
+
+def test_a_drain_to_two_nodes_builds_their_final_catalog_replicas_before_the_removal(play):
+    async def scenario(control):
+        await set_out(control, "n2", DRAINED)
+        drained = await place_catalog(control)
+        assert replicas_by_node(drained) == {"n0": 2, "n1": 2, "n2": 1}
+        await set_out(control, "n2", REMOVED)
+        # The coordinator's list of peers may still have the removed node.
+        assert await cluster_metadata_ring(control, drained, listed_count=3) is None
+        assert replicas_by_node(await place_catalog(control)) == {"n0": 2, "n1": 2}
+
+    play(scenario, 2, 4, 3)
+
+
+def test_a_removed_tiebreaker_leaves_the_catalog_although_another_drained_node_is_listed(play):
+    async def scenario(control):
+        await set_out(control, "n2", DRAINED)
+        await set_out(control, "n3", DRAINED)
+        assert replicas_by_node(await place_catalog(control)) == {"n0": 1, "n1": 1, "n2": 1}
+        await set_out(control, "n2", REMOVED)
+        assert replicas_by_node(await place_catalog(control)) == {"n0": 1, "n1": 1}
+
+    play(scenario, 1, 1, 1, 1)
+
+
+def test_a_removed_coordinator_takes_its_own_replicas_out_of_the_ring(play):
+    async def scenario(control):
+        await control.put(FOUNDED, b"1")
+        await set_out(control, "n2", REMOVED)
+        await publisher(["n0", "n1"], own="n2")(control)
+        assert replicas_by_node(await newest_ring(control, METADATA_RINGS)) == {"n0": 1, "n1": 1}
 
     play(scenario, 1, 1, 1)
