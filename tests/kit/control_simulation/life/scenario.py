@@ -159,7 +159,6 @@ class LifeScenario:
                 await self._until_balanced()
                 self._plan_crash()
                 await self._remove(machine)
-            self._draining.remove(machine)
 
     async def _drain(self, machine: Machine) -> None:
         self._data_nodes.remove(machine)
@@ -171,17 +170,21 @@ class LifeScenario:
         if self._chance.random() < 0.5:
             store.retire(machine)
             await self._command(request)
+            self._draining.remove(machine)
         else:
             await self._command(request)
-            self._retire_removed(machine)
+            await self._retire_removed(machine)
 
     async def _remove_as_soon_as_possible(self, machine: Machine) -> None:
         """An impatient operator relies on the refusal of the command."""
         await self._command(ChangeRequest(drain=machine.address, is_gone=True))
-        self._retire_removed(machine)
+        await self._retire_removed(machine)
 
-    def _retire_removed(self, machine: Machine) -> None:
+    async def _retire_removed(self, machine: Machine) -> None:
         self._require_unneeded([machine], "`cluster remove` has accepted a running node")
+        self._draining.remove(machine)
+        if self._chance.random() < 0.4:
+            await self._until_balanced()
         self._store.retire(machine)
 
     async def _cancel_drain(self) -> None:
