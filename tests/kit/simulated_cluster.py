@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 import pytest
 
-from objstore.cluster import ring_builder, rings
+from objstore.cluster import ring_builder
 from objstore.cluster.control.keys import FOUNDED, FOUNDERS
 from objstore.cluster.control.store import Change, Item, Precondition
 from objstore.cluster.drive_records import DRIVES, DriveRecord
@@ -35,6 +35,7 @@ from objstore.metadata.replicas import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
+from objstore.replication import publishing
 from objstore.rpc.method import Method, Results
 from objstore.rpc.router import Router
 from tests.kit.simulated_store import Disk, Log, SimulatedStore
@@ -65,7 +66,7 @@ def prepare(monkeypatch: pytest.MonkeyPatch, partitions: int = PARTITIONS) -> No
     monkeypatch.setattr(ring_builder, "next_ring", cache(ring_builder.next_ring))
     monkeypatch.setattr(leader_assignments, "PARTITIONS_COUNT", partitions)
     monkeypatch.setattr(driver, "_log", silent)
-    monkeypatch.setattr(rings, "_log", silent)
+    monkeypatch.setattr(publishing, "_log", silent)
 
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:

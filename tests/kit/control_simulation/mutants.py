@@ -10,10 +10,20 @@ from typing import Any, Final, NamedTuple
 __all__ = ["MUTANTS", "mutate"]
 
 _CONTROL: Final = "objstore.membership.control."
+_PROGRESS: Final = "objstore.membership.nodes.progress.ChangeProgress."
+_LIFE: Final = "tests.kit.control_simulation.life"
+
+
+class Edit(NamedTuple):
+    """A function, a piece of its source, and what replaces that piece."""
+
+    function: str
+    old: str
+    new: str
 
 
 class Mutant(NamedTuple):
-    """A function, a piece of its source, and what replaces that piece."""
+    """An `Edit` that removes a rule, and how the simulation finds that."""
 
     function: str
     old: str
@@ -23,6 +33,17 @@ class Mutant(NamedTuple):
     violation: str = "lost change"
     module: str = "tests.kit.control_simulation"
     """The program to run. A fault that random sequences rarely reach has a fixed one."""
+    also: tuple[Edit, ...] = ()
+    """Further edits, for a rule that the product enforces in several places."""
+
+
+_NO_PROTECTION_CHECK: Final = Edit(
+    "objstore.replication.publishing.require_safe", "not is_weaker(new, old)", "True"
+)
+_IDLE_NODES_COUNT: Final = Edit(
+    "objstore.placement.domains.in_domains", ".difference(draining)", ""
+)
+"""The drives of a single data node are then one failure domain as soon as another node has registered."""
 
 
 MUTANTS: Final = {
@@ -104,12 +125,116 @@ MUTANTS: Final = {
         seed=31,
         violation="false status",
     ),
+    # Release 0.5.0 rewrote the objects of a converted store as a single copy on the second node.
+    "converted-node-is-held-as-new": Mutant(
+        _CONTROL + "admission.Admission.begin",
+        "await holds_data(self._control, self._node)",
+        "False",
+        seed=0,
+        violation="lowered protection",
+        module=_LIFE,
+        also=(
+            Edit(
+                "objstore.membership.local.drives.record_address",
+                "await holds_data(control, node)",
+                "False",
+            ),
+            Edit(_CONTROL + "etcd_node.EtcdNode.await_admission", "await self.admit()", "pass"),
+            _IDLE_NODES_COUNT,
+            _NO_PROTECTION_CHECK,
+        ),
+    ),
+    "single-data-node-keeps-one-copy": Mutant(
+        *_IDLE_NODES_COUNT,
+        seed=0,
+        violation="lowered protection",
+        module=_LIFE,
+        also=(_NO_PROTECTION_CHECK,),
+    ),
+    "ring-does-not-wait-for-joining-nodes": Mutant(
+        "objstore.replication.publishing._require_complete",
+        "not (newcomers and joining)",
+        "True",
+        seed=0,
+        violation="lowered protection",
+        module=_LIFE,
+    ),
+    "admission-ignores-absent-initial-nodes": Mutant(
+        _CONTROL + "etcd_node.EtcdNode._have_all_registered",
+        "*roster.founders, ",
+        "",
+        seed=0,
+        violation="lowered protection",
+        module=_LIFE,
+    ),
+    "two-nodes-get-their-replicas-after-the-removal": Mutant(
+        "objstore.cluster.ring_builder._pair_with_tiebreaker",
+        "len(leaving) != 1",
+        "True",
+        seed=0,
+        violation="lowered protection",
+        module=_LIFE,
+    ),
+    "balanced-ignores-the-catalog": Mutant(
+        _PROGRESS + "measure",
+        "if left:",
+        "if False:",
+        seed=0,
+        violation="false status",
+        module=_LIFE,
+    ),
+    "balanced-ignores-etcd": Mutant(
+        _PROGRESS + "_leaving_etcd",
+        "self.etcd is None",
+        "True",
+        seed=0,
+        violation="false status",
+        module=_LIFE,
+    ),
+    "balanced-ignores-an-unpublished-ring": Mutant(
+        _PROGRESS + "measure",
+        "if active_drives(",
+        "if False and active_drives(",
+        seed=0,
+        violation="false status",
+        module=_LIFE,
+    ),
+    "running-node-is-removed-before-its-drain-ends": Mutant(
+        "objstore.membership.nodes.changes.RingChanges._require_removable",
+        "await self._require_drained(node)",
+        "pass",
+        seed=0,
+        violation="false status",
+        module=_LIFE,
+    ),
+    "last-drained-node-keeps-the-catalog": Mutant(
+        "objstore.cluster.ring_builder.cluster_metadata_ring",
+        "len(staying) == 1",
+        "False",
+        seed=0,
+        violation="false status",
+        module=_LIFE,
+    ),
+    "online-voters-are-removed-first": Mutant(
+        "objstore.metadata.replicas.plan.next_change",
+        "if voter in offline",
+        "if False",
+        seed=0,
+        violation="unfinished change",
+        module=_LIFE,
+    ),
 }
 
 
 def mutate(name: str) -> None:
     """Remove a rule for the rest of this process."""
-    path, old, new, *_ = MUTANTS[name]
+    mutant = MUTANTS[name]
+    for edit in (Edit(mutant.function, mutant.old, mutant.new), *mutant.also):
+        _apply(edit, name)
+
+
+def _apply(edit: Edit, name: str) -> None:
+    path, old, new = edit
     function = pkgutil.resolve_name(path)
     source = textwrap.dedent(inspect.getsource(function))
     assert source.count(old) == 1, f"{path} has changed: update the mutant {name}"
