@@ -49,7 +49,7 @@ TICK_S: Final = 0.5
 
 
 def prepare(monkeypatch: pytest.MonkeyPatch, partitions: int = PARTITIONS) -> None:
-    """Set the partition count, silence the logs, and make broadcasts sequential."""
+    """Set the partition count, silence the logs, make broadcasts sequential, and use no threads."""
 
     async def broadcast(self: Method[Any, Any], clients: Iterable[Any], request: Any) -> Any:
         results: Results[Any, Any] = Results({}, {})
@@ -60,6 +60,9 @@ def prepare(monkeypatch: pytest.MonkeyPatch, partitions: int = PARTITIONS) -> No
                 results.errors[client] = error
         return results
 
+    async def to_thread(work: Callable[..., T], *arguments: object) -> T:
+        return work(*arguments)
+
     silent = SimpleNamespace(info=lambda *_, **__: None, warning=lambda *_, **__: None)
     monkeypatch.setattr(Method, "broadcast", broadcast)
     monkeypatch.setattr(ring_builder, "METADATA_PARTITIONS", partitions)
@@ -67,6 +70,8 @@ def prepare(monkeypatch: pytest.MonkeyPatch, partitions: int = PARTITIONS) -> No
     monkeypatch.setattr(leader_assignments, "PARTITIONS_COUNT", partitions)
     monkeypatch.setattr(driver, "_log", silent)
     monkeypatch.setattr(publishing, "_log", silent)
+    monkeypatch.setattr(publishing, "asyncio", SimpleNamespace(to_thread=to_thread))
+    monkeypatch.setattr(publishing, "catalog_survival", cache(publishing.catalog_survival))
 
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:
