@@ -2,39 +2,163 @@
 
 uvloop starts a process with `fork`, which waits for all page faults and meanwhile stops every thread. A fault in the WAL index on
 a hung drive would therefore stop the server. `subprocess` uses `vfork`, which copies no memory maps.
+
+But a child also inherits all descriptors, and its parent waits until it has closed them. On FUSE and network filesystems, each
+`close` waits for the filesystem's server. A node with such drives therefore calls `start_launcher` before it opens them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import gc
 import os
+import signal
+import socket
 import subprocess
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from queue import SimpleQueue
+from threading import Thread
+from typing import Any, Final, NamedTuple
 
-__all__ = ["Child"]
+from objstore import machine
+
+__all__ = ["Child", "start_launcher"]
 
 _POLL_S: Final = 0.1
 
 
+class _Launch(NamedTuple):
+    command: Sequence[str]
+    options: Mapping[str, Any]
+    descriptors: Sequence[int]
+    """The numbers that `options` refers to."""
+    outcome: Future[subprocess.Popen[bytes]]
+
+
+class _Launcher:
+    """A thread with its own table of descriptors, which contains no file of a drive. Its children inherit that table.
+
+    The thread never ends, because etcd stops together with the thread that has started it.
+    """
+
+    def __init__(self) -> None:
+        """Raises `OSError` if the kernel cannot separate the table, and `RuntimeError` at a limit on threads."""
+        self._sender, self._receiver = socket.socketpair(type=socket.SOCK_DGRAM)
+        self._launches = SimpleQueue[_Launch]()
+        has_started = Future[None]()
+        Thread(target=self._run, args=(has_started,), name="launcher", daemon=True).start()
+        has_started.result()
+
+    def launch(
+        self, command: Sequence[str], options: Mapping[str, Any], descriptors: Sequence[int]
+    ) -> subprocess.Popen[bytes]:
+        launch = _Launch(command, options, descriptors, Future())
+        socket.send_fds(self._sender, [b"x"], descriptors)
+        with ExitStack() as stack:
+            if (
+                gc.isenabled()
+            ):  # A finalizer on the thread would close a descriptor in the wrong table.
+                gc.disable()
+                stack.callback(gc.enable)
+            self._launches.put(launch)
+            return launch.outcome.result()
+
+    def _run(self, has_started: Future[None]) -> None:
+        # A signal handler on this thread could not reach the descriptor that wakes the event loop.
+        usual_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            machine.separate_descriptors(keep=self._receiver.fileno())
+        except OSError as error:
+            has_started.set_exception(error)
+            return
+        has_started.set_result(None)
+        while True:
+            launch = self._launches.get()
+            try:
+                with ExitStack() as stack:
+                    self._receive(launch.descriptors, stack)
+                    blocked = signal.pthread_sigmask(
+                        signal.SIG_SETMASK, usual_mask
+                    )  # The child inherits it.
+                    stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, blocked)
+                    process = _popen(launch.command, launch.options)
+                launch.outcome.set_result(process)
+            except Exception as error:  # noqa: BLE001 - raised by the future
+                launch.outcome.set_exception(error)
+
+    def _receive(self, numbers: Sequence[int], stack: ExitStack) -> None:
+        """Give the received descriptors the numbers that they have in the other threads, until the stack is closed."""
+        _, received, _, _ = socket.recv_fds(self._receiver, 1, len(numbers))
+        copies = []
+        with ExitStack() as originals:
+            for descriptor in received:
+                originals.callback(os.close, descriptor)
+            for descriptor in received:  # It may have the number that another one needs.
+                copies.append(fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, max(numbers) + 1))
+                stack.callback(os.close, copies[-1])
+        if len(copies) < len(numbers):
+            raise OSError("too many open files")
+        for copy, number in zip(copies, numbers, strict=True):
+            stack.callback(os.close, os.dup2(copy, number, inheritable=False))
+
+
+_launchers: Final[list[_Launcher]] = []
+
+
+def start_launcher() -> None:
+    """Keep later children from inheriting the files that this process opens from now on. This needs Linux 5.9."""
+    if not _launchers:
+        with suppress(OSError, RuntimeError):
+            _launchers.append(_Launcher())
+
+
+def _launch(
+    command: Sequence[str], options: Mapping[str, Any], descriptors: Sequence[int]
+) -> subprocess.Popen[bytes]:
+    if _launchers:
+        return _launchers[0].launch(command, options, descriptors)
+    return _popen(command, options)
+
+
+def _popen(command: Sequence[str], options: Mapping[str, Any]) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)  # noqa: S603 - no shell
+
+
 class Child:
-    """A process without standard input. `options` are those of `Popen`. Raises `OSError`."""
+    """A process without standard input. Raises `OSError`.
+
+    `options` are those of `Popen`. The streams that they set to `PIPE` share one pipe, which feeds `output`.
+    """
 
     def __init__(self, command: Sequence[str], **options: Any) -> None:
-        self._process = process = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)  # noqa: S603 - no shell
+        descriptors = [*options.get("pass_fds", ())]
+        piped = [name for name in ("stdout", "stderr") if options.get(name) == subprocess.PIPE]
+        with ExitStack() as on_failure, ExitStack() as stack:
+            if piped:
+                reading, writing = os.pipe()
+                stack.callback(os.close, writing)
+                self._pipe = on_failure.enter_context(os.fdopen(reading, "rb", buffering=0))
+                options |= dict.fromkeys(piped, writing)
+                descriptors.append(writing)
+            process = _launch(command, options, descriptors)
+            on_failure.pop_all()
+        self._process = process
         self.pid, self.kill, self.terminate = process.pid, process.kill, process.terminate
         self.returncode: int | None = None
-        self.stderr = asyncio.StreamReader()
+        self.output = asyncio.StreamReader()
         self._loop, self._exited = asyncio.get_running_loop(), asyncio.Event()
         try:
             self._loop.add_reader(handle := os.pidfd_open(self.pid), self._on_exit, handle)
         except (AttributeError, OSError):  # before Linux 5.3
             self._poll()
 
-    async def open_stderr(self) -> asyncio.BaseTransport:
-        """Feed `stderr` from the pipe, until the result is closed."""
-        protocol = asyncio.StreamReaderProtocol(self.stderr)
-        return (await self._loop.connect_read_pipe(lambda: protocol, self._process.stderr))[0]
+    async def open_output(self) -> asyncio.BaseTransport:
+        """Feed `output` from the pipe, until the result is closed."""
+        protocol = asyncio.StreamReaderProtocol(self.output)
+        return (await self._loop.connect_read_pipe(lambda: protocol, self._pipe))[0]
 
     async def wait(self) -> int | None:
         await self._exited.wait()

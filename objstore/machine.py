@@ -14,6 +14,7 @@ Linux are made only in this module. `LACKING`, set at process start, lists what 
     large pages        ordinary pages
     SIOCOUTQ           a slow download shows progress only when its socket becomes writable
     /proc              open files are not counted
+    close_range        starting a child process waits for a hung FUSE or network filesystem
     more threads       work waits for the existing threads (`ThreadPool`)
 
 Each drive detects the features of its own filesystem (`objstore.storage`). If `inotify` is denied, a failed drive is retried
@@ -64,6 +65,7 @@ __all__ = [
     "reports_errors_at_sync",
     "reserve",
     "resident_bytes",
+    "separate_descriptors",
     "shared_memory",
     "sync_content",
     "sync_directory",
@@ -74,6 +76,9 @@ __all__ = [
 _OWN_DESCRIPTORS: Final = Path("/proc/self/fd")
 _PR_GET_SECCOMP: Final = 21
 _PIDFD_GETFD: Final = 438
+_CLOSE_RANGE: Final = 436
+_CLOSE_RANGE_UNSHARE: Final = 2
+_LAST_DESCRIPTOR: Final = 2**32 - 1
 _SO_ATTACH_REUSEPORT_CBPF: Final = 51
 _BPF_RETURN: Final = 6
 _DATA_NICE: Final = 5
@@ -239,6 +244,14 @@ def release_ports(child: int) -> None:
                     with socket.socket(fileno=copy) as end:
                         if end.proto == socket.IPPROTO_TCP:
                             end.shutdown(socket.SHUT_RDWR)
+
+
+def separate_descriptors(*, keep: int) -> None:
+    """Give the calling thread its own table of descriptors, with only the standard streams and `keep`. Raises `OSError`."""
+    arguments = map(ctypes.c_ulong, (keep + 1, _LAST_DESCRIPTOR, _CLOSE_RANGE_UNSHARE))
+    if not is_linux() or _LIBRARY.syscall(_CLOSE_RANGE, *arguments) != 0:
+        raise OSError(errno.ENOSYS, "close_range is not available")
+    os.closerange(3, keep)
 
 
 class ThreadPool(ThreadPoolExecutor):

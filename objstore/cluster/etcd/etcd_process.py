@@ -93,7 +93,7 @@ async def running_etcd(
             start_new_session=True,  # Ctrl-C must reach only the node, which stops etcd last
         )
         try:
-            stack.callback((await process.open_stderr()).close)
+            stack.callback((await process.open_output()).close)
             yield process
         finally:
             await _stop(process)
@@ -102,7 +102,7 @@ async def running_etcd(
 async def read_log(process: Child, diagnosis: ExitDiagnosis) -> None:
     """Pass each line of etcd's stderr to the exit diagnosis, and return when etcd has exited."""
     rest = b""
-    while data := await process.stderr.read(65_536):
+    while data := await process.output.read(65_536):
         *lines, rest = (rest[-65_536:] + data).split(b"\n")
         for line in lines:
             diagnosis.feed(line)

@@ -13,9 +13,11 @@ import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from objstore.child import Child
 from objstore.cluster.etcd.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit
 
@@ -50,7 +52,7 @@ class EtcdProgram:
         self._options = options
 
     def command(self, arguments: list[str]) -> list[str]:
-        """Return etcd's command line. Start the command from the main thread, because etcd stops if the starting thread exits."""
+        """Return etcd's command line. Start it as a `Child` on the event loop: etcd stops if the starting thread exits."""
         return [
             sys.executable,
             "-ISc",
@@ -99,14 +101,26 @@ async def find_program(
     if found is None:
         raise ControlStoreUnfit(_MISSING)
     try:
-        done = await asyncio.to_thread(  # See `objstore.child`.
-            subprocess.run, [found, "--version"], env=child_environment(os.environ), timeout=VERSION_TIMEOUT_S,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        )  # fmt: skip
-    except (OSError, subprocess.TimeoutExpired) as error:
+        output = await _version_output(found)
+    except OSError as error:  # It includes `TimeoutError`.
         raise ControlStoreUnfit("the etcd on PATH cannot be executed", endpoint=found) from error
-    version = re.search(rb"etcd Version: (\S+)", done.stdout)
+    version = re.search(rb"etcd Version: (\S+)", output)
     if version is None:
         raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)
     return EtcdProgram(Path(found), version[1].decode("ascii"), *options)
+
+
+async def _version_output(program: str) -> bytes:
+    pipe = subprocess.PIPE
+    process = Child(
+        [program, "--version"], env=child_environment(os.environ), stdout=pipe, stderr=pipe
+    )
+    try:
+        with closing(await process.open_output()):
+            async with asyncio.timeout(VERSION_TIMEOUT_S):
+                output = await process.output.read()
+                await process.wait()
+                return output
+    finally:
+        process.kill()
