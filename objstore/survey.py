@@ -31,8 +31,10 @@ __all__ = [
     "HANGS",
     "attempt",
     "await_filesystem",
+    "await_server",
     "guarded",
     "hangs",
+    "is_late",
     "leaving_out",
     "log_late_directories",
     "on_responding",
@@ -86,6 +88,11 @@ def hangs(path: Path) -> bool:
     return any(map(absolute.is_relative_to, hung))
 
 
+def is_late(directory: Path) -> bool:
+    """Return whether a directory has yet to pass its last test. Unlike for `hangs`, the process may need it."""
+    return _volume(directory) in _late_volumes()
+
+
 def responding(directories: Iterable[Path]) -> list[Path]:
     """Return the directories that are not known to hang. This tests nothing."""
     return [directory for directory in directories if not hangs(directory)]
@@ -116,7 +123,7 @@ def survey(
     if needed < len(directories):
         repeat = partial(survey, directories, needed=needed, test=test)
         _repeats.update(dict.fromkeys(volumes, repeat))
-    untested = [one for one in responding(directories) if _volume(one) not in _late_volumes()]
+    untested = [one for one in responding(directories) if not is_late(one)]
     found = _run_tests(untested, test or _write)
     _left_out.difference_update(found)
     _late.update(found)
@@ -230,9 +237,19 @@ def _run_tests(paths: Iterable[Path], test: Callable[[Path], object]) -> dict[Pa
 
 def await_filesystem(directory: Path) -> None:
     """Block while a filesystem is frozen or its server does not respond. Change nothing."""
+    await_server(directory)
+    with suppress(OSError, ValueError):
+        (directory / ".objstore-absent").rmdir()  # Linux waits for write access before the lookup.
+
+
+def await_server(directory: Path) -> None:
+    """Block while the server of a FUSE or network filesystem does not respond. Call this before closing a database in it.
+
+    SQLite unmaps the WAL index when it closes. On a hung FUSE mount, Linux then waits with the lock on the process's memory map,
+    which stops every thread that needs memory.
+    """
     with suppress(OSError, ValueError):
         os.statvfs(directory)
-        (directory / ".objstore-absent").rmdir()  # Linux waits for write access before the lookup.
 
 
 def time_test_file(folder: Path, size_bytes: int) -> float:

@@ -19,13 +19,14 @@ from typing import Final
 
 import click
 
-from objstore import timeouts
-from objstore.config.volumes import hung_error, store_directories
+from objstore import machine, timeouts
+from objstore.config.volumes import STORE_NAME, hung_error, store_directories
 from objstore.model.startup import EXIT_STARTUP_ERROR
-from objstore.survey import leaving_out
+from objstore.survey import await_server, leaving_out
 
 __all__ = ["reach_directories", "watching"]
 
+_IDENTITY: Final = "objstore-drive.json"
 _PROBE: Final = """
 import os, sys
 directory = sys.argv[1]
@@ -67,7 +68,7 @@ def watching(directories: Sequence[Path]) -> Iterator[None]:
 
     def watch() -> None:
         while not has_ended.wait(timeouts.current.survey_s):
-            hung = _find_hung(directories)
+            hung = _find_stopped(directories)
             if hung and not has_ended.is_set():
                 _exit_because_of(hung)
 
@@ -89,6 +90,31 @@ def _exit_because_of(hung: Sequence[Path]) -> None:
         click.echo(f"Next step: {error.next_step}", err=True)
     finally:
         os._exit(EXIT_STARTUP_ERROR)
+
+
+def _find_stopped(directories: Sequence[Path]) -> list[Path]:
+    """Like `_find_hung`, but on threads: a new process would block while it closes inherited files on the hung mount."""
+    until_s = monotonic() + timeouts.current.hung_s
+    probes = {
+        directory: Thread(target=_read_from_device, args=(directory,), name="survey", daemon=True)
+        for directory in directories
+    }
+    try:
+        for probe in probes.values():
+            probe.start()
+    except RuntimeError:  # A limit on threads.
+        return []
+    for probe in probes.values():
+        probe.join(max(0.0, until_s - monotonic()))
+    return [directory for directory, probe in probes.items() if probe.is_alive()]
+
+
+def _read_from_device(directory: Path) -> None:
+    await_server(directory)
+    for store in (directory, directory / STORE_NAME):
+        with suppress(OSError, ValueError), (store / _IDENTITY).open("rb", buffering=0) as file:
+            machine.forget_pages(file.fileno())
+            file.read(1)
 
 
 def _find_hung(directories: Sequence[Path]) -> list[Path]:

@@ -33,12 +33,14 @@ from typing import TYPE_CHECKING, Final, Protocol
 import structlog
 
 from objstore import machine
+from objstore.child import start_launcher
 from objstore.clock import SystemClock
 from objstore.config.addresses import host_names, parse_address
 from objstore.config.oidc import role_notices
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.config.sockets import bind
+from objstore.config.volumes import volume_of
 from objstore.drives.file_limit import fit_connections, raise_file_limit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.model.instant import Clock
@@ -57,9 +59,15 @@ from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.memory_plan import plan_memory
 from objstore.server.process.resource_limits import limit_notices, require_threads
-from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals, leave_hung_drives
+from objstore.server.process.signals import (
+    EXIT_IN_ORDER,
+    ShutdownSignals,
+    abandon_blocked_threads,
+    leave_hung_drives,
+)
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
+from objstore.survey import hangs
 from objstore.tasks import SUPERVISOR, background, supervised
 
 if TYPE_CHECKING:
@@ -137,6 +145,8 @@ def run(
     keep_freed_memory()
     require_threads(len(settings.storage.dirs))
     count = choose_process_count(settings)
+    if settings.cluster.join or count.processes > 1:
+        _prepare_children(settings.storage.dirs)
     with (
         _with_directories(replace(settings, workers=count.processes)) as complete,
         asyncio.Runner(loop_factory=new_event_loop) as runner,
@@ -206,7 +216,7 @@ async def _serve(
                     async with background(partial(finish_start, node)):
                         await signals.asked.wait()
                     supervisor.say_stopping(listen.drain_delay_s + listen.drain_deadline_s)
-                    cut = await _drain(node, (listener, console), settings)
+                    exit_code = await _drain(node, (listener, console), settings)
         except asyncio.CancelledError:
             if signals.asked.is_set():
                 return EXIT_IN_ORDER  # the start was given up
@@ -214,7 +224,20 @@ async def _serve(
         except StartupError:
             await listener.drain(0.0)  # Waiting requests must not be logged after the error.
             raise
-    return EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
+    abandon_blocked_threads(settings.storage.dirs, exit_code)
+    return exit_code
+
+
+def _prepare_children(directories: Sequence[Path]) -> None:
+    """Make sure that etcd and the workers can start while a drive hangs. A local filesystem never blocks their start."""
+    for directory in map(volume_of, directories):
+        with contextlib.suppress(OSError):
+            if hangs(directory) or machine.reports_errors_at_sync(_nearest_existing(directory)):
+                start_launcher()
+
+
+def _nearest_existing(directory: Path) -> Path:
+    return next(one for one in (directory, *directory.absolute().parents) if one.exists())
 
 
 def _new_readiness(count: ProcessCount) -> Readiness:
@@ -270,6 +293,7 @@ def _banner(settings: Settings, keys: RootKeys, notices: Sequence[str], *, begun
 
 
 async def _drain(node: ServedNode, ports: tuple[Listener, ConsolePort], settings: Settings) -> int:
+    """Return the exit code."""
     listen = settings.listen
     if listen.drain_delay_s:
         node.readiness.announce_drain()
@@ -283,8 +307,9 @@ async def _drain(node: ServedNode, ports: tuple[Listener, ConsolePort], settings
         draining.append(node.workers.drain(deadline_s))
     cut = sum(await asyncio.gather(*draining))
     _log.info("drain_ended", requests_cut=cut)
-    await leave_hung_drives(settings.storage.dirs, EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER)
-    return cut
+    exit_code = EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
+    await leave_hung_drives(settings.storage.dirs, exit_code)
+    return exit_code
 
 
 def _reload(what: Sequence[Callable[[], object]], supervisor: Supervisor) -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from objstore.config.root_keys import DEV_ACCESS_KEY, DEV_SECRET_KEY, stored_root_keys
 from objstore.config.settings import AccessSettings, Secret
 from objstore.model.startup import StartupError
+from objstore.survey import reachable
 
 __all__ = ["Credentials", "aws_credentials", "trial_credentials"]
 
@@ -62,6 +63,6 @@ def _profile(name: str) -> dict[str, str]:
 
 def trial_credentials(*, has_target: bool) -> list[Credentials]:
     """Return the keys of the servers that `make run` and `serve --dev` start."""
-    keys = [] if has_target else stored_root_keys(AccessSettings(), [Path("data")])
+    keys = [] if has_target else stored_root_keys(AccessSettings(), reachable([Path("data")]))
     found = [Credentials(one.access_key, one.secret_key, "./data") for one in keys]
     return [*found, Credentials(DEV_ACCESS_KEY, Secret(DEV_SECRET_KEY), "development mode")]

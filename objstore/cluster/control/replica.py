@@ -23,7 +23,7 @@ from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.sqlite.ballast import SUFFIX
-from objstore.survey import hangs
+from objstore.survey import await_server, hangs
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
@@ -148,8 +148,12 @@ class ControlReplica:
         if self.is_idle and not hangs(self._path):
             self._writer.close(checkpoint=True)
         else:
-            self._thread.submit(lambda: self._writer.close(checkpoint=False))
+            self._thread.submit(self._close_later)
         self._thread.shutdown(wait=False)
+
+    def _close_later(self) -> None:
+        await_server(self._path.parent)
+        self._writer.close(checkpoint=False)
 
     def _run(self, write: Callable[[], None]) -> asyncio.Future[None]:
         """Queue a write. The caller need not wait for it: a failure also sets `failure`."""

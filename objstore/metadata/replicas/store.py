@@ -59,7 +59,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
-from objstore.survey import hangs
+from objstore.survey import await_server, hangs
 from objstore.tasks import wait_for_event
 
 __all__ = ["ReplicaStore"]
@@ -396,6 +396,7 @@ class ReplicaStore:
     def _close_file(self) -> None:
         """Close the catalog file without SQLite's final checkpoint. After a failure, the next open then recovers from the WAL."""
         self.busy_since = None
+        await_server(self.path.parent)
         with contextlib.suppress(apsw.Error):
             self.copies.close_readers()
             close_writer(self._connection)

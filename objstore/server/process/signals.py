@@ -20,25 +20,45 @@ import structlog
 
 from objstore import timeouts
 from objstore.server.process.terminal import StartTerminal
-from objstore.survey import hangs, log_late_directories, survey
+from objstore.survey import is_late, log_late_directories, responding, survey
 
-__all__ = ["EXIT_IN_ORDER", "ShutdownSignals", "leave_hung_drives"]
+__all__ = ["EXIT_IN_ORDER", "ShutdownSignals", "abandon_blocked_threads", "leave_hung_drives"]
 
 EXIT_IN_ORDER: Final = 0
 UNDO_S: Final = 5.0
 """What a start may take to undo itself: a directory that hangs must not keep the process."""
+_POLL_S: Final = 0.1
+_FLUSH_S: Final = 1.0
+"""The time for writing the last lines of the log."""
 _SIGNALLED: Final = 128
 
 _log = structlog.get_logger("objstore.serve")
 
 
 async def leave_hung_drives(directories: Sequence[Path], exit_code: int) -> None:
-    """Make the shutdown skip hung drives, and limit its wait for their threads. Every acknowledged write is durable already."""
-    if len(directories) > 1:
-        await asyncio.to_thread(survey, directories, needed=1)
-        log_late_directories()
-    if any(map(hangs, directories)):
-        timer = Timer(timeouts.current.survey_s, os._exit, [exit_code])
+    """Make the shutdown skip hung drives. If all hang, wait for one. End the process if the shutdown remains blocked.
+
+    Every acknowledged write is durable already.
+    """
+    await asyncio.to_thread(survey, directories, needed=1)
+    log_late_directories()
+    _exit_if_still_late(directories, exit_code, after_s=timeouts.current.hung_s)
+    while any(map(is_late, responding(directories))):  # noqa: ASYNC110 - a mount sends no event
+        await asyncio.sleep(_POLL_S)
+
+
+def abandon_blocked_threads(directories: Sequence[Path], exit_code: int) -> None:
+    """Call this when the node has closed. The interpreter's exit would wait for the threads that a hung drive blocks."""
+    _exit_if_still_late(directories, exit_code, after_s=_FLUSH_S)
+
+
+def _exit_if_still_late(directories: Sequence[Path], exit_code: int, *, after_s: float) -> None:
+    def check() -> None:
+        if any(map(is_late, directories)):
+            os._exit(exit_code)
+
+    if any(map(is_late, directories)):
+        timer = Timer(after_s, check)
         timer.daemon = True
         timer.start()
 
