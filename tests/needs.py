@@ -177,6 +177,11 @@ def _why_no_mounts() -> str:
     return programs("s3fs", "fusermount")() or ("" if usable else "no access to /dev/fuse")
 
 
+def _why_no_bindfs() -> str:
+    usable = os.geteuid() == 0 and os.access("/dev/fuse", os.R_OK | os.W_OK)
+    return programs("bindfs", "setpriv")() or ("" if usable else "no root access to /dev/fuse")
+
+
 def _why_no_ruby() -> str:
     return programs("ruby")() or ("" if RUBY_SDK.is_file() else "not installed")
 
@@ -238,6 +243,7 @@ NEEDS = {
         ),
         f"{GET} as root",
     ),
+    "bindfs": Need("mounts that respond to nothing", _why_no_bindfs, f"{GET} as root"),
     "machines": Need(
         "network partitions",
         _why_no_machines,

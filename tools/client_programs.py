@@ -59,6 +59,7 @@ PACKAGES = {
     "exfatprogs": "/usr/sbin/mkfs.exfat",
     "exfat-fuse": "/sbin/mount.exfat-fuse",
     "mergerfs": "mergerfs",
+    "bindfs": "bindfs",
     "rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server",
 }
 """Debian packages, each with a program or file that shows whether it is installed."""

@@ -6,17 +6,14 @@ import json
 import os
 import shutil
 import subprocess
-import threading
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore import survey
-from objstore.drives import last_backup
 from objstore.drives.last_backup import decode_time, encode_time
 from objstore.membership.health.backups import BackupStatus
-from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME
+from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE
 from tests.e2e.test_clients_docs import LABELLED, ROOT
@@ -75,24 +72,6 @@ def test_only_a_recent_and_complete_backup_counts(tmp_path):
             assert is_overdue(server) == expected
         assert back_up(*directories) == (0, True)
         assert not is_overdue(server)
-
-
-def test_a_hung_drive_does_not_keep_the_record_from_the_others(tmp_path, monkeypatch, set_timeouts):
-    release, write = threading.Event(), last_backup.replace_file
-    hung, healthy = directories = [tmp_path / "a", tmp_path / "b"]
-    for directory in directories:
-        directory.mkdir()
-        (directory / IDENTITY_NAME).touch()
-    set_timeouts(survey_s=0.05)
-    monkeypatch.setattr(survey, "await_filesystem", lambda at: at != hung or release.wait())
-    monkeypatch.setattr(
-        last_backup,
-        "replace_file",
-        lambda at, data: release.wait() if at.parent == hung else write(at, data),
-    )
-    last_backup.write_last_backup(directories, 7)
-    release.set()
-    assert last_backup.read_last_backup(healthy) == 7
 
 
 @given(st.binary() | st.integers().map(lambda n: b'{"format_version":1,"finished":%d}' % n))

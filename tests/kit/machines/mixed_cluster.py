@@ -33,6 +33,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
+from objstore.drives.mounts import read_mounts
 from objstore.testing.forks import ServerProcess
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.cluster_slots import cluster_slot
@@ -178,8 +179,10 @@ class MixedCluster:
 
     def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
         """Start a node with the `objstore` package in `code`, without waiting for it. `options` may replace `--join`."""
+        mounts = read_mounts()  # A call on a mount point would block if the test has paused it.
         for directory in self.directories(node):
-            directory.mkdir(parents=True, exist_ok=True)
+            if directory not in mounts:
+                directory.mkdir(parents=True, exist_ok=True)
         words = ["serve", *map(str, self.directories(node)), *options]
         words += ["--address", self._address(node, 0), "--console-address", self._address(node, 1)]
         if len(self.nodes) > 1:
