@@ -20,12 +20,13 @@ from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.store import ControlStore
 from objstore.config.root_keys import KeyOrigin, KeyPair, RootKeys
 from objstore.config.settings import Secret
+from objstore.iam.records import account_named
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import CorruptRecord
 
 __all__ = ["ROTATION_KEY", "Rotation", "open_rotation", "pair_fingerprint", "read_rotation"]
 
-ROTATION_KEY: Final = f"{IAM}store/root-keys/current"
+ROTATION_KEY: Final = f"{IAM}{account_named('root')}/root-keys/current"
 
 
 class _Record(msgspec.Struct, frozen=True):

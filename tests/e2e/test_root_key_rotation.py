@@ -125,6 +125,8 @@ def test_rotation_ends_everything_that_depends_on_the_old_keys(tmp_path, generat
             http_get(url)
         assert store.client(0, keys=new).get_object(Bucket="box", Key="k")["Body"].read() == b"kept"
         assert (pair_in(directory), files_with(old[1], tmp_path)) == (new, [])
+        store.admin(0, "policy-warnings", keys=new)  # It reads every item below `iam/`.
+        assert command(store, "setup", "export").returncode == 0
         back = command(store, "root-key", "rotate", "--access-key", old[0], "--secret-key", old[1])
         assert (back.returncode, "have been revoked" in back.stderr) == (1, True)
 
