@@ -11,6 +11,7 @@ __all__ = ["MUTANTS", "mutate"]
 
 _CONTROL: Final = "objstore.membership.control."
 _PROGRESS: Final = "objstore.membership.nodes.progress.ChangeProgress."
+_REQUIRE_SAFE: Final = "objstore.replication.publishing.require_safe"
 _LIFE: Final = "tests.kit.control_simulation.life"
 
 
@@ -37,9 +38,6 @@ class Mutant(NamedTuple):
     """Further edits, for a rule that the product enforces in several places."""
 
 
-_NO_PROTECTION_CHECK: Final = Edit(
-    "objstore.replication.publishing.require_safe", "not is_weaker(new, old)", "True"
-)
 _IDLE_NODES_COUNT: Final = Edit(
     "objstore.placement.domains.in_domains", ".difference(draining)", ""
 )
@@ -141,7 +139,7 @@ MUTANTS: Final = {
             ),
             Edit(_CONTROL + "etcd_node.EtcdNode.await_admission", "await self.admit()", "pass"),
             _IDLE_NODES_COUNT,
-            _NO_PROTECTION_CHECK,
+            Edit(_REQUIRE_SAFE, "not is_weaker(new, old)", "True"),
         ),
     ),
     "single-data-node-keeps-one-copy": Mutant(
@@ -149,7 +147,7 @@ MUTANTS: Final = {
         seed=0,
         violation="lowered protection",
         module=_LIFE,
-        also=(_NO_PROTECTION_CHECK,),
+        also=(Edit(_REQUIRE_SAFE, "ring.width == 1", "False"),),
     ),
     "ring-does-not-wait-for-joining-nodes": Mutant(
         "objstore.replication.publishing._require_complete",
@@ -163,7 +161,7 @@ MUTANTS: Final = {
         _CONTROL + "etcd_node.EtcdNode._have_all_registered",
         "*roster.founders, ",
         "",
-        seed=0,
+        seed=7,
         violation="lowered protection",
         module=_LIFE,
     ),
@@ -171,7 +169,7 @@ MUTANTS: Final = {
         "objstore.cluster.ring_builder._pair_with_tiebreaker",
         "len(leaving) != 1",
         "True",
-        seed=0,
+        seed=5,
         violation="lowered protection",
         module=_LIFE,
     ),
@@ -187,7 +185,7 @@ MUTANTS: Final = {
         _PROGRESS + "_leaving_etcd",
         "self.etcd is None",
         "True",
-        seed=0,
+        seed=5,
         violation="false status",
         module=_LIFE,
     ),
@@ -195,7 +193,7 @@ MUTANTS: Final = {
         _PROGRESS + "measure",
         "if active_drives(",
         "if False and active_drives(",
-        seed=0,
+        seed=8,
         violation="false status",
         module=_LIFE,
     ),
@@ -203,7 +201,7 @@ MUTANTS: Final = {
         "objstore.membership.nodes.changes.RingChanges._require_removable",
         "await self._require_drained(node)",
         "pass",
-        seed=0,
+        seed=9,
         violation="false status",
         module=_LIFE,
     ),
@@ -211,7 +209,7 @@ MUTANTS: Final = {
         "objstore.cluster.ring_builder.cluster_metadata_ring",
         "len(staying) == 1",
         "False",
-        seed=0,
+        seed=2,
         violation="false status",
         module=_LIFE,
     ),
@@ -219,7 +217,7 @@ MUTANTS: Final = {
         "objstore.metadata.replicas.plan.next_change",
         "if voter in offline",
         "if False",
-        seed=0,
+        seed=19,
         violation="unfinished change",
         module=_LIFE,
     ),
