@@ -73,7 +73,7 @@ class Server:
         self.wal = Path(options["data-dir"], "member", "wal", "0.wal")
         self.pid = 1 + len(model.started)
         self.started_s = model.loop.now_s
-        self.stderr = asyncio.StreamReader()
+        self.output = asyncio.StreamReader()
         self.returncode: int | None = None
         self.id, self.head = 0, Entry(0, {})
         self.leader: Server | None = None
@@ -138,8 +138,8 @@ class Server:
             self.returncode = code
             self.model.servers.remove(self)
             self.process.kill()
-            self.stderr.feed_data(f"{message}\n".encode())
-            self.stderr.feed_eof()
+            self.output.feed_data(f"{message}\n".encode())
+            self.output.feed_eof()
             self.notify()
             self.model.reconsider()
 
