@@ -344,15 +344,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         root_keys=root_keys.keys,
         root_key_manager=root_keys,
         jobs=[
-            MarkOutJob(
-                control,
-                peers.others,
-                peers.views,
-                process.clock,
-                settings.cluster.node_out_after_s,
-                are_voters_known=leases.are_voters_known,
-            ),
-            EtcdMembersJob(control, etcd.node, etcd.membership),
+            *_membership_jobs(process, settings, peers, etcd, leases),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
             RollbackCheck(control, replicas.node.catalog, drives, rings, directories),
         ],
@@ -367,6 +359,21 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         lease=leases.lease,
         writes=cluster_writes(peers.router, peers.address, peers.others, process.clock.now()),
     )
+
+
+def _membership_jobs(
+    process: Process, settings: Settings, peers: Peers, etcd: ClusterControl, leases: ServingLeases
+) -> tuple[MarkOutJob, EtcdMembersJob]:
+    control = etcd.home.control
+    mark_out = MarkOutJob(
+        control,
+        peers.others,
+        peers.views,
+        process.clock,
+        settings.cluster.node_out_after_s,
+        are_voters_known=leases.are_voters_known,
+    )
+    return mark_out, EtcdMembersJob(control, etcd.node, etcd.membership)
 
 
 def _secrets(settings: Settings) -> Sequence[ClusterSecret]:
