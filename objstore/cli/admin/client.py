@@ -128,14 +128,12 @@ async def administration(
     _require_free(settings, served_at)
     with reach_directories(settings.storage.dirs, tolerates_hung=True) as directories:
         stopped = replace(settings, storage=replace(settings.storage, dirs=directories))
-        async with _open_stopped(stopped, keys, is_reading=is_reading) as client:
+        async with _open_stopped(stopped, is_reading=is_reading) as client:
             yield client
 
 
 @asynccontextmanager
-async def _open_stopped(
-    settings: Settings, keys: RootKeys, *, is_reading: bool
-) -> AsyncIterator[AdminClient]:
+async def _open_stopped(settings: Settings, *, is_reading: bool) -> AsyncIterator[AdminClient]:
     if is_reading:
         require_readable(settings.storage.dirs)
     configure_logs(replace(settings.log, log_level="error"))
