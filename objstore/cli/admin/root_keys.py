@@ -66,7 +66,7 @@ async def rotate(
     echo_response(result, lines, is_json=is_json)
     echo("These are now the root keys. They are saved in root-keys.toml.", err=True)
     for problem in result["problems"]:
-        where = "".join(f"{node}: " for node in problem["nodes"])
+        where = f"on {', '.join(problem['nodes'])}, " if problem["nodes"] else ""
         echo(with_store(f"Warning: {where}{problem['text']}."), err=True)
     if client.has_store_open:
         echo(_STOPPED, err=True)
