@@ -108,6 +108,19 @@ def test_a_slow_recovery_reports_progress(run, monkeypatch):
     assert (code, "etcd was rebuilt" in output) == (0, True)
 
 
+def test_the_option_to_discard_drained_data_reaches_the_plan_and_the_recovery(run):
+    async def recover(command):
+        if not command.discards_drained_data:
+            raise InvalidArgument("b:1 is drained")
+        return RecoveryReport(source="a:1", items=1, not_heard=(), empty_partitions=1)
+
+    router = Router()
+    router.register(RECOVER_CLUSTER, recover)
+    words = "recover", "--yes", "--without", "b:1"
+    assert run(router, *words)[0] == 2
+    assert run(router, *words, "--discard-drained-data")[0] == 1
+
+
 @pytest.mark.parametrize("failing", [PROBLEMS, FAULT_TOLERANCE, HEALING, SAFETY])
 def test_a_query_that_fails_on_an_older_node_is_not_counted_as_healthy(run, failing):
     async def fail(_request):
