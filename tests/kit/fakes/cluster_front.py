@@ -112,7 +112,10 @@ class ClusterFront:
         async def get(key: str) -> Item | None:
             return items.get(key)
 
-        control: Any = SimpleNamespace(get=get)
+        async def below(prefix: str) -> list[Item]:
+            return [item for key, item in items.items() if key.startswith(prefix)]
+
+        control: Any = SimpleNamespace(get=get, list=below)
         keys = Item(ROOT_KEYS_KEY, await seal_keys_of(control, self.directories, self._secret), 1)
         for number, directory in enumerate(self.directories):
             handshake = Handshake(
