@@ -28,7 +28,6 @@ __all__ = [
     "decode_node",
     "list_nodes",
     "record_node",
-    "record_role",
     "zones_of",
 ]
 
@@ -118,13 +117,3 @@ async def record_node(
         data = _CODEC.encode(after)
         if await control.put(NODES + node_id, data, expected_revision=revision) is not None:
             return after
-
-
-async def record_role(control: ControlStore, node_id: NodeId, *, is_witness: bool) -> None:
-    """Record whether a node with drives is a storage node or a witness. Call this before any data is placed on the node."""
-    role = WITNESS if is_witness else STORAGE
-
-    def change(record: NodeRecord) -> NodeRecord:
-        return msgspec.structs.replace(record, roles=(GATEWAY, role))
-
-    await record_node(control, node_id, change)

@@ -126,9 +126,9 @@ def _require_complete(
 ) -> None:
     """Raise `RingPostponed` if a ring with `newcomers` lacks a node that is joining, or was admitted after the ring was built."""
     joining = sorted(
-        record.address or "another node"
+        record.address
         for node, record in records.items()
-        if record.is_storage and record.out in {"", NEW} and node not in included
+        if record.address and record.is_storage and record.out in {"", NEW} and node not in included
     )
     if not (newcomers and joining):
         return

@@ -27,15 +27,16 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in
 from objstore.cluster.nodes import (
+    GATEWAY,
     NEW,
     NODES,
     REMOVED,
     STORAGE,
+    WITNESS,
     NodeRecord,
     decode_node,
     list_nodes,
     record_node,
-    record_role,
 )
 from objstore.cluster.rings import holds_data
 from objstore.config.nodes import own_node
@@ -216,7 +217,6 @@ async def open_local_drives(
     sites = DataDirectories(opening, clock, drive_settings(settings), system)
     sites.open()
     # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
-    await record_role(control, owner.node, is_witness=cluster.witness)
     await record_address(control, owner.node, cluster, is_known=bool(inherited), is_held=is_held)
     for drive, record in inherited.items():
         await control.put(DRIVES + drive, msgspec.json.encode(record))
@@ -308,26 +308,31 @@ async def record_address(
     is_known: bool = False,
     is_held: bool = False,
 ) -> None:
-    """Record a node's address and zone, so that the other nodes connect to it.
+    """Record the address, the zone and the role of a node with drives, so that the other nodes connect to it.
+
+    This is one write, because a new node that crashes here returns with another ID, and finds its old record only by the address.
 
     A new node waits for `cluster add` if the store has data on enough nodes, unless it replaces one (`is_known`). A node that
     holds data never waits. Release 0.5.0 recorded the first node of a converted store as `NEW`, which this corrects.
     """
     has_data = await holds_data(control, node)
-    waits = not is_known and (is_held or await _has_enough(control))
+    waits = not is_known and (is_held or await _has_enough(control, node))
 
     def is_there(record: NodeRecord) -> NodeRecord:
         zone = Zone(cluster.zone) if cluster.zone else record.zone
         out = NEW if waits and not record.address else record.out
         if has_data and out == NEW:
             out = ""
-        return msgspec.structs.replace(record, address=own_node(cluster), zone=zone, out=out)
+        roles = (GATEWAY, WITNESS if cluster.witness else STORAGE)
+        return replace(record, address=own_node(cluster), zone=zone, roles=roles, out=out)
 
     await record_node(control, node, is_there)
 
 
-async def _has_enough(control: ControlStore) -> bool:
+async def _has_enough(control: ControlStore, registering: NodeId) -> bool:
     """Return whether the store has a bucket, and enough storage nodes besides the one that is registering."""
     nodes = (await list_nodes(control)).values()
-    holding = [node for node in nodes if STORAGE in node.roles and not node.out]
-    return len(holding) > _ENOUGH_NODES and bool(await control.list(BUCKETS, limit=1))
+    holding = [
+        one for one in nodes if one.is_storage and not one.out and one.node_id != registering
+    ]
+    return len(holding) >= _ENOUGH_NODES and bool(await control.list(BUCKETS, limit=1))

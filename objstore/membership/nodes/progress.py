@@ -138,13 +138,16 @@ class ChangeProgress:
         return None
 
     async def _leaving_etcd(self, records: Sequence[NodeRecord]) -> list[str]:
-        """Return the drained nodes that etcd may still need. Two or more other nodes keep a majority without a drained one."""
+        """Return the drained nodes that etcd may still need. With several data nodes, it needs no minority of its members."""
         drained = sorted(record.address for record in records if record.out == DRAINED)
         has_one_node = sum(record.is_data_node for record in records) == 1
-        if self.etcd is None or not (drained and has_one_node):
+        if self.etcd is None or not drained:
             return []
         members = await self.etcd_nodes()
-        return [address for address in drained if members is None or address in members]
+        if members is None:
+            return drained
+        leaving = [address for address in drained if address in members]
+        return leaving if has_one_node or 2 * len(leaving) >= len(members) else []
 
 
 def partitions_left(

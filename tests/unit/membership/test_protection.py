@@ -344,3 +344,35 @@ def test_a_removed_coordinator_takes_its_own_replicas_out_of_the_ring(play):
         assert replicas_by_node(await newest_ring(control, METADATA_RINGS)) == {"n0": 1, "n1": 1}
 
     play(scenario, 1, 1, 1)
+
+
+def test_a_drain_is_unfinished_while_drained_nodes_have_half_of_the_etcd_members(play):
+    async def scenario(control):
+        await set_out(control, "n2", DRAINED)
+        await set_out(control, "n3", DRAINED)
+        await update_ring(control)
+        await move_shards(control)
+        led = reports(await place_catalog(control))
+
+        async def is_in_place(*numbers):
+            members = [address_of(number) for number in numbers]
+            handler = changes(control, count=4, led=led, forget_etcd=keep_etcd, members=members)
+            return (await handler.carry_out(PLAN)).is_in_place
+
+        assert not await is_in_place(0, 2, 3)
+        assert not await is_in_place(0, 1, 2, 3)
+        assert await is_in_place(0, 1, 2)
+
+    play(scenario, 1, 1, 1, 1)
+
+
+def test_a_node_records_its_role_and_its_address_in_one_write(play):
+    """A record without an address would never be taken over by the node after a crash."""
+
+    async def scenario(control):
+        before = await control.revision()
+        await record_address(control, "n1", ClusterSettings(peer_address=address_of(1)))
+        assert await control.revision() == before + 1
+        assert (await list_nodes(control))["n1"].is_data_node
+
+    play(scenario, 2)

@@ -14,7 +14,7 @@ from objstore.cluster.control.keys import CLUSTER_KEY, RECOVERIES_KEY
 from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.store import Item
 from objstore.cluster.control.view import ControlView, Write
-from objstore.cluster.nodes import record_role
+from objstore.cluster.nodes import GATEWAY, STORAGE, record_node
 from objstore.membership.control.serving_leases import LEASES
 from objstore.membership.control.sync import BEHIND_S
 from objstore.model.errors import Unavailable
@@ -28,6 +28,10 @@ LEASE_S = Timeouts().lease_s
 KEY = "buckets/photos"
 SLEW = 1 / 12
 """The highest rate at which chrony corrects a clock by default."""
+
+
+def with_storage_role(record):
+    return msgspec.structs.replace(record, roles=(GATEWAY, STORAGE))
 
 
 def play(tmp_path, scenario, count=3):
@@ -60,7 +64,7 @@ def test_half_of_the_nodes_confirm_a_change_only_if_another_knows_the_voters(tmp
         for node in others:
             await node.stop()
         await change(cluster, first, b"private")
-        await record_role(first.mirror, second.name, is_witness=False)
+        await record_node(first.mirror, second.name, with_storage_role)
         with pytest.raises(Unavailable, match="too few nodes"):
             await first.store.put(KEY, b"public")
 
@@ -72,7 +76,7 @@ def test_a_node_learns_before_the_next_heartbeat_that_the_others_know_the_voters
         changed = asyncio.Event()
         async with background(lambda: first.sync.poll_peers(changed)):
             await asyncio.sleep(0.1)
-            await record_role(first.mirror, second.name, is_witness=False)
+            await record_node(first.mirror, second.name, with_storage_role)
             await asyncio.sleep(0.1)
             assert not await first.leases.are_voters_known()
             changed.set()
