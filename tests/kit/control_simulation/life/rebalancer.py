@@ -11,7 +11,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId
-from objstore.model.objects import Extent
+from objstore.model.objects import Extent, Scheme
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import located
 from objstore.replication.store import DataStore
@@ -44,6 +44,11 @@ class RebalancerModel:
                 shards = located(self._rings, extent, 0)
                 self._contents.objects.append(StoredObject(name, is_reduced, extent, shards))
 
+    def overwrite_objects(self) -> None:
+        """Clients write some objects again, so that even a ring that is replaced at once places data."""
+        for one in self._contents.objects[1::_OBJECTS_PER_SIZE]:
+            self._place(one, self._data.scheme_of(one.extent.size, is_reduced=one.is_reduced))
+
     async def work(self, control: ControlStore, objects_max: int) -> None:
         """Move some objects, or record that the ring is balanced. This follows `Rebalancer.work`."""
         version = self._rings.version
@@ -56,13 +61,16 @@ class RebalancerModel:
             await control.put(BALANCED_RING, b"%d" % version)
 
     def _move(self, one: StoredObject) -> None:
-        old, is_online = one.extent, self._contents.is_online
-        scheme = self._data.scheme_of(old.size, is_reduced=self._data.is_reduced(old))
+        old = one.extent
+        if sum(map(self._contents.is_online, one.shards)) >= old.scheme.k:
+            self._place(one, self._data.scheme_of(old.size, is_reduced=self._data.is_reduced(old)))
+
+    def _place(self, one: StoredObject, scheme: Scheme) -> None:
+        old = one.extent
         data_id = old.data_id if scheme == old.scheme else self._new_id()
         new = replace(old, data_id=data_id, scheme=scheme, ring_version=self._rings.version)
         shards = located(self._rings, new, 0)
-        is_readable = sum(map(is_online, one.shards)) >= old.scheme.k
-        if is_readable and all(map(is_online, shards)):
+        if all(map(self._contents.is_online, shards)):
             self._contents.move_object(one, new, shards)
 
     def _new_id(self) -> DataId:

@@ -16,12 +16,14 @@ from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import Settings, build_settings
 from objstore.metadata.nodes.bootstrap import members_of
 from objstore.placement import Ring
+from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import schemes_of
 from tests.kit.control_simulation.cluster import Cluster, Violation
 from tests.kit.control_simulation.etcd import Entry, EtcdModel
 from tests.kit.control_simulation.host import Host
 from tests.kit.control_simulation.life.contents import Contents, Item, Survival, least_survival
 from tests.kit.control_simulation.life.machine import Machine, Speeds, World
+from tests.kit.control_simulation.life.rebalancer import RebalancerModel
 from tests.kit.control_simulation.loop import PROCESS
 
 __all__ = ["Store"]
@@ -161,10 +163,20 @@ class Store(Cluster):
             large = schemes_of(ring).large
             layout = f"{large.k}+{large.m}" if prefix == DATA_RINGS else f"{ring.width} replicas"
             self.note(f"{key}: {layout} on {self._addresses_in(ring)}")
-            self._allow_for_latecomers()
+            self._allow_for_latecomers(ring)
+            if prefix == DATA_RINGS:
+                rings = DataRings({ring.version: ring})
+                RebalancerModel(self.contents, rings, self._chance).overwrite_objects()
 
-    def _allow_for_latecomers(self) -> None:
-        """A ring cannot provide for a node that its publisher has not heard of. That node starts a second change."""
+    def _allow_for_latecomers(self, ring: Ring) -> None:
+        """A joining node starts a second change if the publisher of a ring has not heard of it, or if the ring has three nodes.
+
+        From three nodes on, the product regards each further node as a change of its own, which an operator requests.
+        """
+        addresses = set(self._addresses_in(ring))
+        is_full = len(addresses) >= 3
+        if is_full and any(machine.address not in addresses for machine in self.joining):
+            self.allow_layout([machine for machine in self.hosts if machine.address in addresses])
         since_s = self.loop.now_s - _PUBLICATION_S
         late = [m for m in self.joining if self._registered_s.get(m.address, inf) > since_s]
         if late:
