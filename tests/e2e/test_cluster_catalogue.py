@@ -233,6 +233,7 @@ def test_a_node_is_drained_in_the_browser_and_taken_back(nodes, pattern):
         shown_mib = float(size.search(dialog.get_by_text(size).inner_text())[1])
         assert shown_mib == pytest.approx(expected_mib, rel=0.05)
         dialog.get_by_text("33% → 0%").wait_for()
+        dialog.get_by_text("data survives the loss of 1 node instead of 2").wait_for()
         dialog.get_by_role("button", name="Drain node", exact=True).click()
         box.get_by_text("Drained: all its data has moved").wait_for()
         box.get_by_role("button", name="Add node…").click()

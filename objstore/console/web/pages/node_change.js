@@ -7,7 +7,7 @@ import { Name } from "../parts/name.js";
 import { showLoaded } from "../parts/page.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
-import { t } from "../texts.js";
+import { said, t } from "../texts.js";
 import { schemeWords } from "./drive.js";
 
 /** @typedef {{kind: "add" | "drain" | "remove", node: Api.Node, before: Api.Node[], changed: () => unknown}} Change */
@@ -40,7 +40,7 @@ function Question({ kind, node: { address }, before, changed, close }) {
 
 /** @param {{outlook: Api.Outlook, before: Api.Node[]}} props */
 function Plan({ outlook, before }) {
-  const { moves_bytes: bytes, takes_s: seconds, nodes, shards } = outlook;
+  const { moves_bytes: bytes, takes_s: seconds, nodes, shards, warnings } = outlook;
   const shares = new Map(before.map(({ address, share }) => [address, share]));
   const percent = (/** @type {number} */ share) => Math.round(100 * share);
   return [
@@ -58,5 +58,6 @@ function Plan({ outlook, before }) {
       ),
     ),
     h("p", { class: "quiet" }, schemeWords(shards)),
+    warnings.map((warning) => h("p", { class: "note warn", key: warning }, h(Name, null, said(warning)))),
   ];
 }
