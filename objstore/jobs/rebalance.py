@@ -85,6 +85,10 @@ _TRASH_MS: Final = 5000
 _STALLED_S: Final = 12.0
 """A shortage is reported when nothing has moved for this long. Until then, the old copies of the last moves may end it."""
 _NO_SPACE: Final = "a destination drive is offline or short of free space"
+_ON_LEAVING_DRIVES: Final = (
+    "their shards are only on drained, removed or retired drives that are offline. "
+    "If those drives are lost, delete these objects"
+)
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
@@ -447,6 +451,8 @@ class Rebalancer(HealingJob):
         except MarginReached:
             return Failure(_NO_SPACE)
         except (StorageFull, DriveUnavailable) as error:
+            if (await self._data.standing(old)).lost > old.scheme.m:
+                return Failure(_ON_LEAVING_DRIVES)  # The other extents can still move.
             return Failure(str(error), Verdict.WAITS if has_scheme else Verdict.BLOCKS_ALL)
         except ObjstoreError as error:
             _log.warning("data_waits", data_id=old.data_id.hex(), cause=str(error))

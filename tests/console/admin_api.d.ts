@@ -102,6 +102,7 @@ declare namespace Api {
     is_gone?: boolean;
     pace?: number;
     is_trial?: boolean;
+    discards_data?: boolean;
   };
   type Changes = {
     changes: Array<FeedChange>;

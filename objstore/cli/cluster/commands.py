@@ -282,11 +282,16 @@ def drain(target: _Node, *, is_json: bool, node: str) -> int:
     "cluster remove 10.0.0.3",
 )
 @click.argument("node")
+@click.option(
+    "--discard-data",
+    is_flag=True,
+    help="Give up the objects that cannot be read without the node. Use it only if that node's drives are lost.",
+)
 @yes_option
 @_on_node(changes=True)
-def remove(target: _Node, *, is_json: bool, node: str) -> int:
+def remove(target: _Node, *, is_json: bool, node: str, discard_data: bool) -> int:
     confirm(f"The cluster stops using the data on {node}, and rebuilds it from the other nodes.")
-    return _change(target, is_json=is_json, drain=node, is_gone=True)
+    return _change(target, is_json=is_json, drain=node, is_gone=True, discards_data=discard_data)
 
 
 @cluster.command(

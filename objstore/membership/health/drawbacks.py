@@ -37,19 +37,17 @@ def planned_drawbacks(before: Rings, after: Rings) -> Iterator[str]:
 async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, Ring]) -> list[str]:
     """Describe the drawbacks of a cluster's last change of scheme, which a node can cause just by joining.
 
-    They are reported until the data has moved. A cluster of one or two data nodes keeps reporting them, because it is rarely
-    meant to stay that small.
+    They are reported until the data has moved. A cluster of two data nodes keeps reporting them, because it is rarely meant to
+    stay at that size.
     """
     data = data_rings[max(data_rings)]
-    old_data = _before_last_change(data_rings, lambda ring: frozenset(stored_schemes(ring)))
+    old_data = (await rings_in_use(control, data_rings))[0]
     catalog = old_catalog = None
-    if count_nodes(data.members) > _PAIR:
-        oldest_in_use = (await rings_in_use(control, data_rings))[0]
-        if old_data.version < oldest_in_use.version:
-            return []
-    elif old_data is not data and (catalog_rings := await read_rings(control, METADATA_RINGS)):
-        catalog = catalog_rings[max(catalog_rings)]
-        old_catalog = _before_last_change(catalog_rings, lambda ring: ring.width)
+    if count_nodes(data.members) == _PAIR:
+        old_data = _before_last_change(data_rings, lambda ring: frozenset(stored_schemes(ring)))
+        if catalog_rings := await read_rings(control, METADATA_RINGS):
+            catalog = catalog_rings[max(catalog_rings)]
+            old_catalog = _before_last_change(catalog_rings, lambda ring: ring.width)
     if old_data is data:
         return []
     before, after = Rings(old_data, old_catalog), Rings(data, catalog)

@@ -18,10 +18,10 @@ from objstore.replication.quorums import Place, ring_quorums, stored_schemes
 
 __all__ = [
     "change_warnings",
+    "has_other_copies",
     "idle_nodes",
     "offline_nodes",
     "require_catalog_quorum",
-    "require_other_copies",
     "require_tolerance",
 ]
 
@@ -85,21 +85,14 @@ def require_catalog_quorum(
         )
 
 
-def require_other_copies(
-    data_rings: Sequence[Ring], drained: NodeRecord, remaining: Collection[DriveId]
-) -> None:
-    """Refuse to remove a drained node while an object may need its shards. Raises `InvalidArgument`.
-
-    `data_rings` may have placed existing data, and the drives in `remaining` stay in the cluster.
-    """
+def has_other_copies(data_rings: Sequence[Ring], remaining: Collection[DriveId]) -> bool:
+    """Return whether the drives in `remaining` are enough to read every object that one of these data rings has placed."""
     places = {drive: Place(drive) for drive in remaining}
-    for ring in data_rings:
-        if not all(quorum.is_met for quorum in ring_quorums(ring, stored_schemes(ring), places)):
-            raise InvalidArgument(
-                f"the drain of {drained.address} has not finished, and some objects cannot be read without that node. Start it, "
-                "and run `objstore-node cluster wait`. If it is lost, give those objects up: run "
-                f"`objstore-node cluster add {drained.address}`, and then repeat this command"
-            )
+    return all(
+        quorum.is_met
+        for ring in data_rings
+        for quorum in ring_quorums(ring, stored_schemes(ring), places)
+    )
 
 
 def require_tolerance(

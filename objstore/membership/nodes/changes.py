@@ -38,10 +38,10 @@ from objstore.membership.health.diagnosis import Problem
 from objstore.membership.health.drawbacks import Rings, last_change_drawbacks
 from objstore.membership.nodes.change_risks import (
     change_warnings,
+    has_other_copies,
     idle_nodes,
     offline_nodes,
     require_catalog_quorum,
-    require_other_copies,
     require_tolerance,
 )
 from objstore.membership.nodes.progress import (
@@ -55,7 +55,7 @@ from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme
-from objstore.placement import Ring, count_nodes
+from objstore.placement import Ring, active_drives, count_nodes
 from objstore.replication.data_rings import open_rings
 from objstore.replication.placement_report import PlacementReport, placement_report
 from objstore.replication.quorums import layout_limit
@@ -68,6 +68,16 @@ __all__ = ["CHANGE", "ChangeRequest", "HoldingNode", "Outlook", "RingChanges"]
 _LOOKUP_S: Final = 4.0
 _BYTES_A_SECOND: Final = 50_000_000
 """What a move copies when it may take all of the time: reading, sending and syncing on common machines."""
+
+_NEEDED: Final = (
+    "some objects may be unreadable without {0}, because the rebalance has not copied them to other nodes yet. Start that "
+    "node, and run `objstore-node cluster wait`. If its drives are lost, give those objects up with "
+    "`objstore-node cluster remove {0} --discard-data`"
+)
+_DISCARDED: Final = (
+    "objects that need {0} cannot be read. `objstore-node cluster check` lists them. Delete them or restore them from a "
+    "backup, or start the node and run `objstore-node cluster add {0}`."
+)
 
 
 class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,6 +93,8 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
     """How many hundredths of the time moves may take; below zero it stays."""
     is_trial: bool = False
     """Only say what would come of it."""
+    discards_data: bool = False
+    """Remove the node even if some objects cannot be read without it."""
 
 
 class HoldingNode(msgspec.Struct, frozen=True, kw_only=True):
@@ -182,9 +194,13 @@ class RingChanges:
         out = REMOVED if request.is_gone else DRAINED
         change = partial(_changed, added=added, drained=drained, out=out)
         named = [record for record in records if record.node_id in added | drained]
-        for record in named:
-            if change(record).out == REMOVED:
-                await self._require_removable(record, records)
+        losses: tuple[str, ...] = ()
+        for record in (record for record in named if change(record).out == REMOVED):
+            await self._require_removable(record, records)
+            if await self._may_lose_objects(record, records):
+                if not request.discards_data:
+                    raise InvalidArgument(_NEEDED.format(record.address))
+                losses = (_DISCARDED.format(record.address),)
         holding = [record for record in records if record.is_storage]
         if all(change(record).out for record in holding):
             raise InvalidArgument("this change would leave no node that stores data")
@@ -199,7 +215,7 @@ class RingChanges:
             # A client that disconnects cancels this handler, which must not leave half of a change.
             etcd = await asyncio.shield(self._apply(request, named, change))
         outlook = await self._outlook(before, after, [*map(change, records)], is_change=bool(named))
-        return msgspec.structs.replace(outlook, etcd=etcd)
+        return msgspec.structs.replace(outlook, etcd=etcd, warnings=(*losses, *outlook.warnings))
 
     async def _outlook(
         self, before: Rings, after: Rings, records: Sequence[NodeRecord], *, is_change: bool
@@ -215,8 +231,13 @@ class RingChanges:
         if after.data is not before.data:
             moves_bytes = self._moved_bytes(before.data, after.data, await self._size())
         if after.data is not before.data or (is_change and after != before):
+            # During a rebalance, the change is compared with the last layout that the data has reached.
+            reached, *later = await rings_in_use(
+                self._control, {v: r for v, r in rings.items() if v <= before.data.version}
+            )
+            baseline = Rings(reached, None) if later else before
             offline = offline_nodes(records, self._views())
-            warnings = await asyncio.to_thread(list, change_warnings(before, after, offline))
+            warnings = await asyncio.to_thread(list, change_warnings(baseline, after, offline))
         else:
             warnings = await last_change_drawbacks(self._control, rings)
         progress = await self._progress.measure()
@@ -267,12 +288,19 @@ class RingChanges:
         if catalog_rings:
             offline = offline_nodes(records, views)
             require_catalog_quorum(catalog_rings, await self._leader_reports(), node, offline)
-        if node.out == DRAINED:
-            gone = {node.node_id, *(record.node_id for record in records if record.out == REMOVED)}
-            owners = await nodes_of(self._control, slot_of)
-            remaining = [slot for slot, owner in owners.items() if owner not in gone]
-            in_use = await rings_in_use(self._control, await read_rings(self._control, DATA_RINGS))
-            await asyncio.to_thread(require_other_copies, in_use, node, remaining)
+
+    async def _may_lose_objects(self, node: NodeRecord, records: Sequence[NodeRecord]) -> bool:
+        """Return whether an object may be unreadable without a node. That of a removed node was given up already."""
+        if node.out == REMOVED:
+            return False
+        gone = {record.node_id for record in records if record.out == REMOVED}
+        owners = await nodes_of(self._control, slot_of)
+        remaining = [slot for slot, owner in owners.items() if owner not in {*gone, node.node_id}]
+        in_use = await rings_in_use(self._control, await read_rings(self._control, DATA_RINGS))
+        used = {owners.get(drive) for ring in in_use for drive in active_drives(ring.members)}
+        return node.node_id in used and not await asyncio.to_thread(
+            has_other_copies, in_use, remaining
+        )
 
     async def _require_drained(self, running: NodeRecord) -> None:
         if running.out not in {DRAINED, REMOVED}:

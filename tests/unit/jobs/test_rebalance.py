@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import anyio
 import pytest
 
@@ -391,3 +393,28 @@ def test_an_unrecoverable_object_is_reported_and_blocks_until_it_is_replaced(run
         assert mover.is_done
 
     run(story, drives_count=3, scheme=OLD)
+
+
+def test_objects_on_a_removed_drive_do_not_keep_the_others_from_their_scheme(grow, monkeypatch):
+    async def story(grown, bucket):
+        store, lost = grown.world.store, []
+        standing = store.standing
+
+        async def lose_the_first(extent):
+            lost[:] = lost or [extent.data_id]
+            return ExtentPlacement(False, 1) if extent.data_id in lost else await standing(extent)
+
+        async def rewrite(partition, reference, margin, real=grown.mover._rewriter.rewrite):
+            if reference.extent.data_id in lost:
+                raise DriveUnavailable("drive cannot be reached")
+            await real(partition, reference, margin)
+
+        monkeypatch.setattr(store, "standing", lose_the_first)
+        grown.mover._rewriter = SimpleNamespace(rewrite=rewrite)
+        for _ in range(2):
+            await grown.mover.work()
+        assert sorted(await grown.schemes(), key=lambda scheme: scheme.m) == [OLD, NEW, NEW, NEW]
+        advice = obstacle(await read_progress(grown.world.control), 7, 50)
+        assert "cannot move 1 object or part: their shards are only on drained, removed" in advice
+
+    grow(story)

@@ -267,7 +267,7 @@ def test_a_drained_node_is_removed_only_when_nothing_needs_it(play):
         for handler, cause in (
             (changes(control, count=2, led=led), "its drain has not finished"),
             (changes(control, count=2, down=[0]), "8 catalog partitions have no quorum"),
-            (changes(control, count=2, down=[0], led=led), "some objects cannot be read"),
+            (changes(control, count=2, down=[0], led=led), "some objects may be unreadable"),
         ):
             with pytest.raises(InvalidArgument, match=cause):
                 await handler.carry_out(remove)
@@ -376,3 +376,32 @@ def test_a_node_records_its_role_and_its_address_in_one_write(play):
         assert (await list_nodes(control))["n1"].is_data_node
 
     play(scenario, 2)
+
+
+def test_a_node_with_the_only_shards_is_removed_only_on_purpose(play):
+    async def scenario(control):
+        for number in (1, 2):
+            await add_node(control, number, 1)
+        await update_ring(control)
+        handler = changes(control, count=3, down=[0], led=reports(await place_catalog(control)))
+        with pytest.raises(InvalidArgument, match="--discard-data"):
+            await handler.carry_out(ChangeRequest(drain="n0", is_gone=True))
+        plan = await handler.carry_out(ChangeRequest(drain="n0", is_gone=True, discards_data=True))
+        assert f"objects that need {address_of(0)} cannot be read" in plan.warnings[0]
+
+    play(scenario, 4)
+
+
+def test_a_move_to_an_equal_machine_is_not_compared_with_the_step_in_between(play):
+    async def scenario(control):
+        await add_node(control, 1, 4)
+        await update_ring(control)
+        await place_catalog(control)
+        ask = changes(control, count=2).carry_out
+        assert (await ask(ChangeRequest(drain="n0"))).warnings == ()
+        await place_catalog(control)
+        assert (await ask(PLAN)).warnings == ()
+        await move_shards(control)
+        assert (await ask(PLAN)).warnings == ()
+
+    play(scenario, 4)
