@@ -25,9 +25,10 @@ from typing import Any, Final, NamedTuple
 
 from objstore import machine
 
-__all__ = ["Child", "start_launcher"]
+__all__ = ["Child", "kill_children", "start_launcher"]
 
 _POLL_S: Final = 0.1
+_RUNNING: Final[set[Child]] = set()
 
 
 class _Launch(NamedTuple):
@@ -147,6 +148,7 @@ class Child:
             on_failure.pop_all()
         self._process = process
         self.pid, self.kill, self.terminate = process.pid, process.kill, process.terminate
+        _RUNNING.add(self)
         self.returncode: int | None = None
         self.output = asyncio.StreamReader()
         self._loop, self._exited = asyncio.get_running_loop(), asyncio.Event()
@@ -154,6 +156,11 @@ class Child:
             self._loop.add_reader(handle := os.pidfd_open(self.pid), self._on_exit, handle)
         except (AttributeError, OSError):  # before Linux 5.3
             self._poll()
+
+    def abandon(self) -> None:
+        """Kill the process, and release its ports first. Not even SIGKILL ends a process while its drive hangs."""
+        machine.release_ports(self.pid)
+        self.kill()
 
     async def open_output(self) -> asyncio.BaseTransport:
         """Feed `output` from the pipe, until the result is closed."""
@@ -174,4 +181,11 @@ class Child:
         if self.returncode is None:
             self._loop.call_later(_POLL_S, self._poll)
         else:
+            _RUNNING.discard(self)
             self._exited.set()
+
+
+def kill_children() -> None:
+    """Call this before an abrupt exit. A child that a hung drive blocks would keep its ports from the next start."""
+    for child in tuple(_RUNNING):
+        child.abandon()

@@ -110,13 +110,8 @@ async def read_log(process: Child, diagnosis: ExitDiagnosis) -> None:
 
 
 async def _stop(process: Child) -> None:
-    """Not even SIGKILL ends a process while its drive hangs. Its ports are released first, for the next start."""
-
-    def kill() -> None:
-        machine.release_ports(process.pid)
-        process.kill()
-
-    for end in (process.terminate, kill):
+    """The wait is bounded, because not even SIGKILL ends a process while its drive hangs."""
+    for end in (process.terminate, process.abandon):
         with suppress(TimeoutError):
             end()
             async with asyncio.timeout(STOP_TIMEOUT_S):

@@ -19,6 +19,7 @@ from typing import Final
 import structlog
 
 from objstore import timeouts
+from objstore.child import kill_children
 from objstore.server.process.terminal import StartTerminal
 from objstore.survey import is_late, log_late_directories, responding, survey
 
@@ -55,6 +56,7 @@ def abandon_blocked_threads(directories: Sequence[Path], exit_code: int) -> None
 def _exit_if_still_late(directories: Sequence[Path], exit_code: int, *, after_s: float) -> None:
     def check() -> None:
         if any(map(is_late, directories)):
+            kill_children()
             os._exit(exit_code)
 
     if any(map(is_late, directories)):
