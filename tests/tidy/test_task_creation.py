@@ -32,12 +32,14 @@ ALLOWED = {
         "server/http/protocol",
     ],
     "a thread that passes each error to a caller": [
+        "child",
         "metadata/replicas/read_thread",
         "threads",
     ],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
     "a thread that ends a child process with its parent": ["cli/swap/process"],
+    "a thread that ends a command whose directory hangs": ["cli/directories"],
     "the link to a test's process": ["testing/events", "testing/process/owner_link"],
 }
 

@@ -58,8 +58,8 @@ def pausable_mount(point: Path) -> Iterator[PausableMount]:
     point.rename(backing)
     point.mkdir()
     # If the test process is killed, so is bindfs. All calls on the mount then fail instead of blocking.
-    command = ["setpriv", "--pdeathsig", "KILL", "bindfs", "-f", "-o", _NO_CACHE, backing, point]
-    process = subprocess.Popen(command, stdin=subprocess.DEVNULL)
+    command = ["setpriv", "--pdeathsig", "KILL", "bindfs", "-f", "-o", _NO_CACHE]
+    process = subprocess.Popen([*command, str(backing), str(point)], stdin=subprocess.DEVNULL)
     try:
         wait_until(lambda: process.poll() is not None or point in read_mounts(), "no mount appears")
         assert process.poll() is None, "bindfs has exited"
