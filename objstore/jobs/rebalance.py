@@ -87,7 +87,7 @@ _STALLED_S: Final = 12.0
 _NO_SPACE: Final = "a destination drive is offline or short of free space"
 _ON_LEAVING_DRIVES: Final = (
     "their shards are only on drained, removed or retired drives that are offline. "
-    "If those drives are lost, delete these objects"
+    "If those drives are lost, delete the objects that `objstore-node cluster check` lists"
 )
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace

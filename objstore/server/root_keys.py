@@ -144,6 +144,11 @@ class RootKeyManager:
     async def rotate(self, control: ControlStore, pair: KeyPair) -> None:
         """Make `pair` the root keys, and revoke all others that a node has. `control` must wait for all gateways."""
         nodes = await self._refresh_all()
+        has_old_secret = pair.secret_key.reveal() == self.keys.secret_key.reveal()
+        if has_old_secret and pair.access_key != self.keys.access_key:
+            raise InvalidArgument(
+                "This is the current secret key. An access key is not secret, so choose a new secret key too."
+            )
         item = await control.get(ROTATION_KEY)
         revoked = {one for node in nodes.values() for one in node.fingerprints}
         if earlier := open_rotation(None if item is None else item.value, self.keys.store_key):

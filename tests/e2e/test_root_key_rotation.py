@@ -106,6 +106,7 @@ def test_rotation_ends_everything_that_depends_on_the_old_keys(tmp_path, generat
             (old, {"access_key": user[0], "secret_key": "long-enough"}, "400"),
             (old, {"access_key": "root", "secret_key": "short"}, "400"),
             (old, {"access_key": "root"}, "400"),
+            (old, {"access_key": "root", "secret_key": old[1]}, "400"),
         ):
             with pytest.raises(urllib.error.HTTPError, match=status):
                 store.admin(0, "root-keys/rotate", "POST", body, keys)

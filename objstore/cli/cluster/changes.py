@@ -51,7 +51,7 @@ def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
         )
         yield f"etcd runs on {', '.join(outlook.etcd)}: {what}"
     for address in outlook.tiebreakers:
-        yield f"{address} keeps catalog replicas until it is removed, so that the catalog can do without any one node"
+        yield f"{address} keeps catalog replicas until it is removed, so that requests continue if one node fails"
     if outlook.moves_bytes:
         size = format_size(outlook.moves_bytes, is_decimal=True)
         yield f"this change moves {size}{_estimate(outlook)}"

@@ -13,7 +13,9 @@ from objstore.membership.health.drawbacks import Rings, planned_drawbacks
 from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.model.sizes import format_size
 from objstore.placement import Ring
+from objstore.replication.placement_report import RingCapacity
 from objstore.replication.quorums import Place, ring_quorums, stored_schemes
 
 __all__ = [
@@ -23,6 +25,7 @@ __all__ = [
     "offline_nodes",
     "require_catalog_quorum",
     "require_tolerance",
+    "space_warnings",
 ]
 
 _IDLE: Final = {
@@ -113,6 +116,16 @@ def change_warnings(before: Rings, after: Rings, offline: Mapping[NodeId, str]) 
     receivers = {member.node for member in after.data.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):
         yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."
+
+
+def space_warnings(stored_bytes: int, capacity: RingCapacity | None) -> Iterator[str]:
+    """Warn if the objects exceed the capacity of a planned ring. Compressed objects and shared copies may still fit."""
+    if capacity is not None and stored_bytes > capacity.usable_bytes:
+        yield (
+            f"the objects have {format_size(stored_bytes)}, but only {format_size(capacity.usable_bytes)} fit after this change. "
+            "The rebalance stops when the drives are full. Add drives or delete objects. "
+            "`objstore-node cluster add` undoes a drain."
+        )
 
 
 def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:

@@ -43,6 +43,7 @@ from objstore.membership.nodes.change_risks import (
     offline_nodes,
     require_catalog_quorum,
     require_tolerance,
+    space_warnings,
 )
 from objstore.membership.nodes.progress import (
     ChangeProgress,
@@ -227,19 +228,16 @@ class RingChanges:
         listed = {view.address for view in self._views()}
         pace = await read_throttle(self._control)
         scheme = self._scheme(after.data)
+        placement = await self._placement(after.data)
         moves_bytes = 0
-        if after.data is not before.data:
-            moves_bytes = self._moved_bytes(before.data, after.data, await self._size())
         if after.data is not before.data or (is_change and after != before):
-            # During a rebalance, the change is compared with the last layout that the data has reached.
-            reached, *later = await rings_in_use(
-                self._control, {v: r for v, r in rings.items() if v <= before.data.version}
-            )
-            baseline = Rings(reached, None) if later else before
-            offline = offline_nodes(records, self._views())
-            warnings = await asyncio.to_thread(list, change_warnings(baseline, after, offline))
+            warnings = await self._change_warnings(before, after, records, rings)
         else:
             warnings = await last_change_drawbacks(self._control, rings)
+        if after.data is not before.data:
+            stored_bytes = await self._size()
+            moves_bytes = self._moved_bytes(before.data, after.data, stored_bytes)
+            warnings += space_warnings(stored_bytes, placement.capacity)
         progress = await self._progress.measure()
         return Outlook(
             scheme=describe_ring(after.data, "nodes", is_reduced=self._is_reduced),
@@ -261,7 +259,7 @@ class RingChanges:
             move=await read_progress(self._control),
             shards=f"{scheme.k}+{scheme.m}",
             losses_max=await self._losses_max(rings),
-            placement=await self._placement(after.data),
+            placement=placement,
             warnings=tuple(warnings),
             unfinished=progress.unfinished,
             are_shards_in_place=progress.are_shards_in_place,
@@ -269,6 +267,18 @@ class RingChanges:
             tiebreakers=tuple(tiebreakers(records, after.catalog)) if after.catalog else (),
             is_shrunk=await is_shrunk(self._control, records),
         )
+
+    async def _change_warnings(
+        self, before: Rings, after: Rings, records: Sequence[NodeRecord], rings: Mapping[int, Ring]
+    ) -> list[str]:
+        """During a rebalance, a change is compared with the last layout that the data has reached."""
+        earlier = {
+            version: ring for version, ring in rings.items() if version <= before.data.version
+        }
+        reached, *later = await rings_in_use(self._control, earlier)
+        baseline = Rings(reached, None) if later else before
+        offline = offline_nodes(records, self._views())
+        return await asyncio.to_thread(list, change_warnings(baseline, after, offline))
 
     async def _placement(self, ring: Ring) -> PlacementReport:
         """Without an answer from etcd, the report leaves out the zones of its members."""

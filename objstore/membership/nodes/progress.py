@@ -124,7 +124,7 @@ class ChangeProgress:
             offline = offline_nodes(records, self.views())
             left = partitions_left(wanted.catalog, await self.leader_reports(), offline)
         if left:
-            unfinished.append(f"the catalog is not in place yet: {counted(left, 'partition')} left")
+            unfinished.append(f"the catalog is not balanced yet: {counted(left, 'partition')} left")
         unfinished += [f"etcd is moving off {each}" for each in await self._leaving_etcd(records)]
         are_shards_in_place = await is_balanced(self.control, current.data.version)
         return Progress(are_shards_in_place, left, tuple(unfinished))

@@ -11,6 +11,7 @@ import pytest
 
 from objstore.cli.cluster.changes import plan_lines
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_marks import RETIRED, write_mark
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, list_nodes, record_node
@@ -35,7 +36,7 @@ from objstore.placement import assign
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
 from objstore.replication.publishing import publish_ring
 from tests.unit.membership.conftest import address_of
-from tests.unit.membership.test_changes import changes
+from tests.unit.membership.test_changes import STORED_BYTES, changes
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
 PLAN = ChangeRequest(is_trial=True)
@@ -246,7 +247,7 @@ def test_a_drain_is_finished_when_the_shards_the_catalog_and_etcd_have_moved(pla
         await update_ring(control)
         await move_shards(control)
         assert (
-            await unfinished(old, both[:1]) == "the catalog is not in place yet: 8 partitions left"
+            await unfinished(old, both[:1]) == "the catalog is not balanced yet: 8 partitions left"
         )
         new = await place_catalog(control)
         assert await unfinished(new, both) == f"etcd is moving off {address_of(1)}"
@@ -405,3 +406,17 @@ def test_a_move_to_an_equal_machine_is_not_compared_with_the_step_in_between(pla
         assert (await ask(PLAN)).warnings == ()
 
     play(scenario, 4)
+
+
+def test_a_drain_warns_if_the_objects_do_not_fit(play):
+    async def scenario(control):
+        for drive, size in (("n0-d0", STORED_BYTES // 2), ("n1-d0", 2 * STORED_BYTES)):
+            await record_capacity(control, drive, DriveCapacity(size), is_count_complete=True)
+        ask = changes(control, count=2).carry_out
+        small, large = [
+            await ask(ChangeRequest(drain=node, is_trial=True)) for node in ("n1", "n0")
+        ]
+        assert "but only 5.6 GiB fit" in small.warnings[-1]
+        assert "fit" not in "".join(large.warnings)
+
+    play(scenario, 1, 1)
