@@ -9,7 +9,7 @@ which do not scale with a drive's size. Also, a witness node with a small drive 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -33,7 +33,7 @@ from objstore.cluster.ring_stripes import assign_striped
 from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
 from objstore.cluster.tolerance import domains_needed, drive_tolerance_for, read_tolerance
 from objstore.model.errors import ObjstoreError
-from objstore.model.features import DRIVE_TOLERANCE
+from objstore.model.features import DRIVE_TOLERANCE, SMALL_CLUSTERS
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import (
     METADATA_PARTITIONS,
@@ -56,6 +56,7 @@ __all__ = [
     "local_metadata_ring",
     "migrated_metadata_ring",
     "next_ring",
+    "older_nodes",
     "ring_of_nodes",
 ]
 
@@ -73,6 +74,8 @@ class ReplicaRule(NamedTuple):
     tolerance: int = 1
     drive_tolerance: int = 1
     marks: Marks = MappingProxyType({})
+    has_older_nodes: bool = False
+    """A node runs a release that gives two nodes only one replica each."""
 
     def replicas(self, members: Sequence[Member]) -> int:
         """Return the replica count on these drives. It is 5 if a tolerance of 2 asks for that, and five replicas fit.
@@ -89,7 +92,8 @@ class ReplicaRule(NamedTuple):
             in_zone = domains.zone_cap if domains.zones_count >= METADATA_WIDTH else 0
             if nodes == 1 or 2 * max(domains.node_cap, in_zone) < _WIDE:
                 return _WIDE
-        if nodes == _PAIR and min(Counter(member.node for member in members).values()) > 1:
+        fewest_drives = min(Counter(member.node for member in members).values(), default=0)
+        if nodes == _PAIR and fewest_drives > 1 and not self.has_older_nodes:
             return _TWO_ON_EACH
         return min(METADATA_WIDTH, domains_count)
 
@@ -239,6 +243,7 @@ async def cluster_metadata_ring(
     }
     data_drives = [member for member in members if member.node in storing]
     rule = await _replica_rule(control, data_drives, is_dry_run=change is not None)
+    rule = rule._replace(has_older_nodes=bool(older_nodes(nodes.values())))
     drained = {node for node, record in nodes.items() if record.out == DRAINED}
     # A drained node that has left the ring never returns as a tiebreaker, so the ring must not wait for it.
     emptied = () if newest is None else drained - {member.node for member in newest.members}
@@ -258,6 +263,11 @@ async def cluster_metadata_ring(
         out={node for node, record in nodes.items() if record.out},
         drained=drained,
     )
+
+
+def older_nodes(records: Iterable[NodeRecord]) -> list[NodeRecord]:
+    """Return the nodes whose release would choose other catalog replicas for a cluster of one or two nodes."""
+    return [one for one in records if 0 < one.level < SMALL_CLUSTERS.level and one.out != REMOVED]
 
 
 def ring_of_nodes(

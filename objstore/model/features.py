@@ -43,6 +43,7 @@ __all__ = [
     "ROOT_KEY_ROTATION",
     "SETUP_FILES",
     "SHARED_CHARGES",
+    "SMALL_CLUSTERS",
     "SNAPSHOTS",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
@@ -223,7 +224,11 @@ SETUP_FILES: Final = Feature("setup files", 6, ())
 ROOT_KEY_ROTATION: Final = Feature("the rotation of root keys", 7, ())
 """Older releases would ignore the control-store item with the new keys, and accept the revoked ones."""
 
+SMALL_CLUSTERS: Final = Feature("the catalog layouts of one and two nodes", 7, ())
+"""An older coordinator would undo them. It reads them correctly, so they wait for the upgrade but do not raise the level."""
+
 FEATURES: Final = (
+    SMALL_CLUSTERS,
     ROOT_KEY_ROTATION,
     SETUP_FILES,
     Feature("access keys of OIDC users", 6, ("ServiceAccount.oidc",)),

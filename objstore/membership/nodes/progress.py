@@ -15,7 +15,7 @@ from objstore.cluster.control.keys import SHRUNK_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.cluster.ring_builder import cluster_metadata_ring
+from objstore.cluster.ring_builder import cluster_metadata_ring, older_nodes
 from objstore.cluster.rings import (
     DATA_RINGS,
     METADATA_RINGS,
@@ -30,7 +30,7 @@ from objstore.metadata.replicas.plan import VOTERS_MIN
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
 from objstore.model.plural import counted
-from objstore.placement import Ring, active_drives
+from objstore.placement import Ring, active_drives, count_nodes
 from objstore.replication.data_rings import RingChange, wanted_ring
 from objstore.replication.publishing import require_safe
 
@@ -125,6 +125,11 @@ class ChangeProgress:
             left = partitions_left(wanted.catalog, await self.leader_reports(), offline)
         if left:
             unfinished.append(f"the catalog is not balanced yet: {counted(left, 'partition')} left")
+            is_alone = count_nodes(wanted.data.members) == 1
+            if is_alone and (older := [record.address for record in older_nodes(records)]):
+                unfinished.append(
+                    f"upgrade {' and '.join(older)}: earlier releases do not move the catalog to one node"
+                )
         unfinished += [f"etcd is moving off {each}" for each in await self._leaving_etcd(records)]
         are_shards_in_place = await is_balanced(self.control, current.data.version)
         return Progress(are_shards_in_place, left, tuple(unfinished))

@@ -411,7 +411,9 @@ def test_a_move_to_an_equal_machine_is_not_compared_with_the_step_in_between(pla
 def test_a_drain_warns_if_the_objects_do_not_fit(play):
     async def scenario(control):
         for drive, size in (("n0-d0", STORED_BYTES // 2), ("n1-d0", 2 * STORED_BYTES)):
-            await record_capacity(control, drive, DriveCapacity(size), is_count_complete=True)
+            await record_capacity(
+                control, drive, DriveCapacity(drive, size, 1), is_count_complete=True
+            )
         ask = changes(control, count=2).carry_out
         small, large = [
             await ask(ChangeRequest(drain=node, is_trial=True)) for node in ("n1", "n0")
@@ -420,3 +422,16 @@ def test_a_drain_warns_if_the_objects_do_not_fit(play):
         assert "fit" not in "".join(large.warnings)
 
     play(scenario, 1, 1)
+
+
+def test_two_nodes_keep_the_catalog_of_the_earlier_release_until_both_are_upgraded(play):
+    async def scenario(control):
+        for level, replicas in ((6, 2), (7, 4)):
+            await record_node(control, "n1", partial(msgspec.structs.replace, level=level))
+            catalog = await place_catalog(control)
+            assert catalog.width == replicas
+            assert (
+                await changes(control, count=2, led=reports(catalog)).carry_out(PLAN)
+            ).is_in_place
+
+    play(scenario, 4, 4)
