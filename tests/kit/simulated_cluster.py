@@ -36,6 +36,7 @@ from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.replication import publishing
+from objstore.replication.survival import catalog_survival
 from objstore.rpc.method import Method, Results
 from objstore.rpc.router import Router
 from tests.kit.simulated_store import Disk, Log, SimulatedStore
@@ -71,7 +72,7 @@ def prepare(monkeypatch: pytest.MonkeyPatch, partitions: int = PARTITIONS) -> No
     monkeypatch.setattr(driver, "_log", silent)
     monkeypatch.setattr(publishing, "_log", silent)
     monkeypatch.setattr(publishing, "asyncio", SimpleNamespace(to_thread=to_thread))
-    monkeypatch.setattr(publishing, "catalog_survival", cache(publishing.catalog_survival))
+    monkeypatch.setattr(publishing, "catalog_survival", cache(catalog_survival))
 
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:
