@@ -248,7 +248,12 @@ async def cluster_metadata_ring(
     # A drained node that has left the ring never returns as a tiebreaker, so the ring must not wait for it.
     emptied = () if newest is None else drained - {member.node for member in newest.members}
     count = listed_count - gateways - len(emptied)
-    staying = {member.node for member in members if not nodes[member.node].out}
+    out = {node for node, record in nodes.items() if record.out}
+    is_alone = count_domains(data_drives) == 1 and len(data_drives) >= METADATA_WIDTH
+    if newest is not None and is_alone and not rule.has_older_nodes:
+        # Three replicas on its own drives survive more than one there and one on a witness, which both would be needed.
+        out.update(node for node, record in nodes.items() if WITNESS in record.roles)
+    staying = {member.node for member in members} - out
     if newest is not None and len(staying) == 1:
         # A single data node keeps the catalog on its own drives. It needs no other node, so a drained one can be stopped.
         count = 1
@@ -260,7 +265,7 @@ async def cluster_metadata_ring(
         members,
         nodes_min=_WIDE if waits_for_five else max(1, min(METADATA_WIDTH, count)),
         rule=rule,
-        out={node for node, record in nodes.items() if record.out},
+        out=out,
         drained=drained,
     )
 

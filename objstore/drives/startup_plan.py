@@ -358,7 +358,7 @@ def _cluster_error(probes: Iterable[DirectoryProbe]) -> StartupError:
     """Build the error for a cluster node that was started as a standalone server."""
     return StartupError(
         f"{_list(s.path for s in probes)}: part of a cluster",
-        next_step="start this node with --join, like the other nodes",
+        next_step="start this node with --join, like the other nodes. Admin commands need a running node",
     )
 
 

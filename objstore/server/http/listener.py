@@ -33,6 +33,8 @@ __all__ = ["AsgiApp", "Listener"]
 AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
 _SWEEP_S = 1.0
+_TRIM_EVERY_S = 60.0
+"""Each thread has a heap that keeps the size of its largest burst. Without a trim, the sum of these rises for hours."""
 _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
@@ -256,6 +258,7 @@ class Listener:
     async def sweep(self) -> None:
         """Enforce the time limits of all connections until cancelled."""
         budget, was_loaded = self._limits.budget, False
+        trimmed_s = self._limits.tick()
         while True:
             await asyncio.sleep(until_tick(_SWEEP_S))
             now_s = self._limits.tick()
@@ -263,8 +266,9 @@ class Listener:
                 connection.expire(now_s)
             # Blocks have mappings of their own, so they cannot reuse the heap that connections have freed.
             is_loaded = 3 * budget.used_bytes > budget.total_bytes
-            if is_loaded or was_loaded:
+            if is_loaded or was_loaded or now_s - trimmed_s >= _TRIM_EVERY_S:
                 return_freed_memory()
+                trimmed_s = now_s
             was_loaded = is_loaded
 
     async def drain(self, deadline_s: float) -> int:

@@ -14,7 +14,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_marks import RETIRED, write_mark
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, list_nodes, record_node
+from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, WITNESS, list_nodes, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import (
     BALANCED_RING,
@@ -42,8 +42,8 @@ pytestmark = pytest.mark.usefixtures("tiny_layout")
 PLAN = ChangeRequest(is_trial=True)
 
 
-async def add_node(control, number, drives, out=""):
-    known = {"address": address_of(number), "roles": (STORAGE,), "out": out}
+async def add_node(control, number, drives, out="", role=STORAGE):
+    known = {"address": address_of(number), "roles": (role,), "out": out}
     await record_node(control, f"n{number}", partial(msgspec.structs.replace, **known))
     for drive in (f"n{number}-d{index}" for index in range(drives)):
         record = DriveRecord(drive, "/d", node=f"n{number}")
@@ -435,3 +435,15 @@ def test_two_nodes_keep_the_catalog_of_the_earlier_release_until_both_are_upgrad
             ).is_in_place
 
     play(scenario, 4, 4)
+
+
+@pytest.mark.parametrize(("drives", "expected"), [(4, (3, {"n0"})), (1, (2, {"n0", "n2"}))])
+def test_a_witness_does_not_weaken_the_catalog_of_the_only_storage_node(play, drives, expected):
+    async def scenario(control):
+        await add_node(control, 2, 1, role=WITNESS)
+        await place_catalog(control)
+        await set_out(control, "n1", REMOVED)
+        catalog = await place_catalog(control)
+        assert (catalog.width, {member.node for member in catalog.members}) == expected
+
+    play(scenario, drives, 4)
