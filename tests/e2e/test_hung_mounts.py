@@ -88,6 +88,13 @@ def wait_for_offline_drives(cluster, count):
     wait_until(lambda: offline() == count, cluster.log_tails, every_s=0.3)
 
 
+def has_begun_to_exit(pid):
+    """The kernel cannot finish the exit of a process that has changed a mapped file on the paused mount."""
+    with suppress(OSError):
+        return not Path(f"/proc/{pid}/cmdline").read_bytes()
+    return True
+
+
 def live_through_hangs(cluster, mount, directories):
     """Take node 0 through a hang in service, at a shutdown and at a start. `directories` are its data directories."""
     others = [one for one in directories if not one.is_relative_to(mount.point)]
@@ -97,17 +104,18 @@ def live_through_hangs(cluster, mount, directories):
         wait_for_offline_drives(cluster, 1)
         check_all(cluster, bodies)
         assert cluster.admin(0, "health")["health"] in {"degraded", "healing"}
-        cluster.processes[0].send_signal(signal.SIGTERM)
-        wait_until(lambda: not any(map(is_served, others)), cluster.log_tails)
-    assert cluster.processes.pop(0).wait(60) == 0, cluster.log(0)
+        stopped = cluster.processes[0]
+        stopped.send_signal(signal.SIGTERM)
+        wait_until(lambda: has_begun_to_exit(stopped.pid), cluster.log_tails)
+        assert not any(map(is_served, others))
 
-    with mount.paused():
         cluster.start(0)
         cluster.wait_ready(0)
         bodies |= write(cluster, "after-start")
         check_all(cluster, bodies)
         assert "continuing without it" in cluster.log(0)
         cluster.restart(0)  # This process has no file open on the mount, so it must exit.
+    assert stopped.wait(60) == 0, cluster.log(0)
     wait_for_offline_drives(cluster, 0)
     check_all(cluster, bodies)
     assert "Traceback" not in cluster.log(0)
@@ -182,11 +190,21 @@ def test_a_server_shuts_down_although_all_its_drives_hang(tmp_path):
         check_all(server, bodies)
 
 
-def has_begun_to_exit(pid):
-    """The kernel cannot finish the exit of a process that has changed a mapped file on the paused mount."""
-    with suppress(OSError):
-        return not Path(f"/proc/{pid}/cmdline").read_bytes()
-    return True
+def test_a_server_is_not_ready_while_most_of_its_drives_hang(tmp_path):
+    def is_ready():
+        with suppress(urllib.error.HTTPError):
+            return bool(http_get(f"{server.url(0)}/_/health/ready"))
+        return False
+
+    with pausable_mount(tmp_path / "mnt") as mount:
+        volumes = [tmp_path / "other/data", *(mount.point / name for name in "abc")]
+        with Server(tmp_path, volumes) as server:
+            server.start_all()
+            bodies = write(server, "before")
+            with mount.paused():
+                wait_until(lambda: not is_ready(), server.log_tails)
+            wait_until(is_ready, server.log_tails)
+            check_all(server, bodies)
 
 
 def test_an_import_does_not_begin_without_a_hung_volume(tmp_path):

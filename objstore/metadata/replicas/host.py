@@ -365,11 +365,13 @@ class ReplicaHost:
         """Return the partitions whose current members differ from those that the metadata ring assigns."""
         return self._members.unaligned()
 
-    def statistics(self, remote: Collection[ReplicaId] | None = None) -> ReplicaStatistics:
+    def statistics(
+        self, remote: Collection[ReplicaId] | None = None, *, hung: Collection[ReplicaId] = ()
+    ) -> ReplicaStatistics:
         """Return the replica counts for metrics and readiness.
 
         A cluster node passes the in-service replicas of other nodes as `remote`. It then counts only the partitions that it
-        leads, so the sum over all nodes counts each replica once.
+        leads, so the sum over all nodes counts each replica once. The `hung` replicas accept no writes.
         """
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         members, unaligned = self._voters, self.unaligned()
@@ -378,6 +380,7 @@ class ReplicaHost:
             unaligned = [partition for partition in unaligned if partition in leaders]
         usable = {store.replica for store in self.stores if store.is_usable}
         in_service = {store.replica for store in self.stores if store.failure is None}
+        in_service.difference_update(hung)
         counted = replica_statistics(
             members,
             leaders,

@@ -8,11 +8,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from objstore import timeouts
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_marks import Marks
 from objstore.config.settings import Settings
+from objstore.consensus import ReplicaId
 from objstore.drives.control_store import open_control
 from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories, DataDirectory
@@ -85,10 +87,16 @@ class MultidriveBackend(Backend):
         )
 
     def availability(self) -> Availability:
-        replicas, drives = self.replica_statistics(), self.inventory.counted()
+        # If most drives hang, none is taken offline. Their replicas still accept no writes.
+        hung = [
+            ReplicaId(site.drive_id)
+            for site in self.directories.listed
+            if site.drive is not None and site.drive.stalled_s > timeouts.current.hung_s
+        ]
+        replicas, drives = self.host.statistics(hung=hung), self.inventory.counted()
         return Availability(
             len(drives),
-            sum(bool(one.cause) for one in drives),
+            sum(bool(one.cause) or one.drive_id in hung for one in drives),
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
