@@ -341,11 +341,15 @@ class Rebalancer(HealingJob):
         percent = 100 if is_done else 0 if state.has_missed_urgent else progress.percent
         is_stalled = not is_done and monotonic() - self._moved_s >= _STALLED_S
         shortages = self._margin.shortages if is_stalled else {}
+        waiting = 0 if is_done else state.waiting
+        if waiting > state.waiting_lost and not progress.is_counting:
+            # A round that an offline drive has blocked is repeated, and counts its extents again.
+            waiting = min(waiting, max(progress.extents_left, state.waiting_lost + 1))
         self.progress = replace(
             self.progress,
             partitions_done=PARTITIONS_COUNT * percent // 100,
             urgency=state.urgency.name.lower(),
-            waiting=0 if is_done else state.waiting,
+            waiting=waiting,
             lost=0 if is_done else state.waiting_lost,
             has_only_lost=state.has_only_lost and not is_done,
             cause="" if is_done else state.cause,

@@ -154,6 +154,28 @@ def test_a_cluster_node_works_around_a_hung_mount(tmp_path, hung):
         live_through_hangs(cluster, mounts[hung], cluster.directories(0))
 
 
+def test_a_cluster_of_one_node_starts_again_while_the_drive_of_etcd_hangs(tmp_path):
+    """The blocked etcd process must not keep its ports, because the node has no other member."""
+    require("etcd")
+    with (
+        ExitStack() as stack,
+        MixedCluster(tmp_path, nodes=2, drives=4, tuned=IMPATIENT) as cluster,
+    ):
+        mount = stack.enter_context(pausable_mount(cluster.directories(0)[0]))
+        alone = ("--join", cluster.peer_address(0))
+        cluster.start(0, options=alone)
+        cluster.wait_ready(0)
+        bodies = write(cluster, "before")
+        with mount.paused():
+            stopped = cluster.processes[0]
+            stopped.send_signal(signal.SIGTERM)
+            wait_until(lambda: has_begun_to_exit(stopped.pid), cluster.log_tails)
+            cluster.start(0, options=alone)
+            cluster.wait_ready(0)
+            check_all(cluster, bodies)
+        assert stopped.wait(60) == 0, cluster.log(0)
+
+
 def test_a_hung_mount_that_is_not_listed_does_not_stop_a_start(tmp_path):
     """The first start, and one that misses a drive, look for other drives of the store beside the listed ones."""
     volumes, point = make_volumes(tmp_path, imports=False)
