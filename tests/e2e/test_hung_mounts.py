@@ -161,7 +161,7 @@ def test_a_cluster_of_one_node_starts_again_while_the_drive_of_etcd_hangs(tmp_pa
         ExitStack() as stack,
         MixedCluster(tmp_path, nodes=2, drives=4, tuned=IMPATIENT) as cluster,
     ):
-        mount = stack.enter_context(pausable_mount(cluster.directories(0)[0]))
+        mount, *_ = (stack.enter_context(pausable_mount(one)) for one in cluster.directories(0))
         alone = ("--join", cluster.peer_address(0))
         cluster.start(0, options=alone)
         cluster.wait_ready(0)
