@@ -16,5 +16,6 @@ def test_declared_objstore_policy_actions_equal_those_used_in_the_source():
     used.remove("objstore:createshare")  # only a name in the audit log
     used.remove("objstore:partitions")  # a bucket tag
     used.remove("objstore:headtarget")  # a condition key
-    used -= {"objstore:applysetup", "objstore:exportsetup"}  # No policy can grant these.
+    # No policy can grant these.
+    used -= {"objstore:applysetup", "objstore:exportsetup", "objstore:rotaterootkeys"}
     assert used == {action for action in SERVED_ACTIONS if action.startswith("objstore:")}

@@ -42,7 +42,11 @@ def test_secret_command_makes_its_output_file_readable_only_by_the_owner(tmp_pat
         ("add", {"add": "all"}),
         ("add 10.0.0.4", {"add": "10.0.0.4"}),
         ("drain 10.0.0.3", {"drain": "10.0.0.3"}),
-        ("remove 10.0.0.3", {"drain": "10.0.0.3", "is_gone": True}),
+        ("remove 10.0.0.3", {"drain": "10.0.0.3", "is_gone": True, "discards_data": False}),
+        (
+            "remove 10.0.0.3 --discard-data",
+            {"drain": "10.0.0.3", "is_gone": True, "discards_data": True},
+        ),
         ("throttle 10", {"pace": 10}),
         ("pause", {"pace": 0}),
         ("pace 10", {"pace": 10}),
