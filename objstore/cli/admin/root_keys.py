@@ -28,7 +28,7 @@ root_key: Final = command_group("root-key", "Replace the root keys.", "root-key 
 @admin_command(
     root_key,
     "rotate",
-    "Replace the root keys, and revoke the old ones for good.\n\n"
+    "Replace the root keys, and revoke the old ones permanently.\n\n"
     "The change applies at once on all nodes, without a restart. It ends the sessions, presigned URLs and share links of the "
     "old keys. The new keys are printed, and saved in root-keys.toml in the data directories. Offline drives and nodes get them "
     "when they return.\n\n"
