@@ -50,10 +50,11 @@ class Admission:
         if await holds_data(self._control, self._node):
             return False
         nodes = await list_nodes(self._control)
-        is_new = self._node not in nodes or not nodes[self._node].address
-        is_new &= all(
-            record.address != self._address for record in nodes.values()
-        )  # Not a replacement.
+        is_replacement = any(
+            record.address == self._address and record.out != NEW for record in nodes.values()
+        )
+        has_registered = self._node in nodes and bool(nodes[self._node].address)
+        is_new = not (has_registered or is_replacement)
         is_small = sum(record.is_data_node for record in nodes.values()) < _SMALL_CLUSTER
         if not (is_new and is_small and await self._control.list(FOUNDED, limit=1)):
             return False

@@ -217,7 +217,9 @@ async def open_local_drives(
     sites = DataDirectories(opening, clock, drive_settings(settings), system)
     sites.open()
     # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
-    await record_address(control, owner.node, cluster, is_known=bool(inherited), is_held=is_held)
+    # A node that takes over the record of a waiting node, as after a crash in its first start, waits too.
+    is_known = bool(inherited) and any(node.out != NEW for node in replaced)
+    await record_address(control, owner.node, cluster, is_known=is_known, is_held=is_held)
     for drive, record in inherited.items():
         await control.put(DRIVES + drive, msgspec.json.encode(record))
     for node in replaced:

@@ -34,7 +34,7 @@ AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
 _SWEEP_S = 1.0
 _TRIM_EVERY_S = 60.0
-"""Each thread has a heap that keeps the size of its largest burst. Without a trim, the sum of these rises for hours."""
+"""Without a trim, the heap would keep the size of its largest burst."""
 _DRAIN_POLL_S = 0.01
 _TLS_SHUTDOWN_S = 86_400.0
 """The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""

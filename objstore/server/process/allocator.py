@@ -3,6 +3,9 @@
 Bodies pass through short-lived buffers of 64 KiB to a few MiB. By default, glibc returns such memory to the kernel each time, and
 the kernel clears the pages again on reuse, which costs 25% of the system time of an upload. Keeping up to `_KEPT_BYTES` at the
 top of the heap avoids this. Other C libraries are left unchanged.
+
+All threads share one heap. By default, glibc has up to 8 for each CPU, and each keeps the size of its largest burst, so their sum
+rises for hours under a steady load. The threads rarely wait for that heap, because most allocations happen under the GIL.
 """
 
 from __future__ import annotations
@@ -13,15 +16,13 @@ import threading
 from typing import Final
 
 from objstore.model.limits import MIB
-from objstore.server.process.resource_limits import address_space_limit, memory_limit
+from objstore.server.process.resource_limits import address_space_limit
 
 __all__ = ["keep_freed_memory", "return_freed_memory", "settle_objects"]
 
 _KEPT_BYTES: Final = 32 * MIB
 _OWN_MAPPING_BYTES_MIN: Final = 8 * MIB
 _GROWTH_BYTES: Final = 1 * MIB
-_SMALL_LIMIT_BYTES: Final = 2048 * MIB
-"""Under a lower memory limit, there are only so many heaps that they keep a quarter of it."""
 _SMALL_STACK_BYTES: Final = 1 * MIB
 _YOUNG_OBJECTS_MAX: Final = 10_000
 """Objects made and not freed before the collector looks for circles among them. Requests leave none; looking cost them 4 %."""
@@ -33,13 +34,10 @@ def keep_freed_memory() -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    # By default, each thread maps a stack of 8 MiB and a heap of 64 MiB, up to 8 heaps for each CPU of the host.
     if address_space_limit():
-        threading.stack_size(_SMALL_STACK_BYTES)
-        mallopt(_ARENA_MAX, 1)
-    elif (limit := memory_limit()) and limit < _SMALL_LIMIT_BYTES:
-        mallopt(_ARENA_MAX, max(1, limit // (4 * _KEPT_BYTES)))
+        threading.stack_size(_SMALL_STACK_BYTES)  # By default, each thread maps 8 MiB.
     wanted = (
+        (_ARENA_MAX, 1),
         (_MMAP_THRESHOLD, _OWN_MAPPING_BYTES_MIN),
         (_TRIM_THRESHOLD, _KEPT_BYTES),
         (_TOP_PAD, _GROWTH_BYTES),
