@@ -21,13 +21,14 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, Final, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple
 
 from objstore import machine
 
 __all__ = ["Child", "kill_children", "start_launcher"]
 
 _POLL_S: Final = 0.1
+_READ_BYTES: Final = 65_536
 _RUNNING: Final[set[Child]] = set()
 
 
@@ -128,6 +129,33 @@ def _popen(command: Sequence[str], options: Mapping[str, Any]) -> subprocess.Pop
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)  # noqa: S603 - no shell
 
 
+class _PipeReader:
+    """Feeds a stream from a pipe.
+
+    uvloop's `connect_read_pipe` closes the descriptor twice. The second close can hit a file that another thread has just opened.
+    """
+
+    def __init__(self, pipe: BinaryIO, stream: asyncio.StreamReader) -> None:
+        self._pipe = pipe
+        self._stream = stream
+        self._loop = asyncio.get_running_loop()
+        os.set_blocking(pipe.fileno(), False)
+        self._loop.add_reader(pipe.fileno(), self._read)
+
+    def _read(self) -> None:
+        with suppress(BlockingIOError):
+            if data := os.read(self._pipe.fileno(), _READ_BYTES):
+                self._stream.feed_data(data)
+            else:
+                self.close()
+
+    def close(self) -> None:
+        if not self._pipe.closed:
+            self._loop.remove_reader(self._pipe.fileno())
+            self._pipe.close()
+            self._stream.feed_eof()
+
+
 class Child:
     """A process without standard input. Raises `OSError`.
 
@@ -162,10 +190,9 @@ class Child:
         machine.release_ports(self.pid)
         self.kill()
 
-    async def open_output(self) -> asyncio.BaseTransport:
+    async def open_output(self) -> _PipeReader:
         """Feed `output` from the pipe, until the result is closed."""
-        protocol = asyncio.StreamReaderProtocol(self.output)
-        return (await self._loop.connect_read_pipe(lambda: protocol, self._pipe))[0]
+        return _PipeReader(self._pipe, self.output)
 
     async def wait(self) -> int | None:
         await self._exited.wait()

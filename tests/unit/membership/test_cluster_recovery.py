@@ -32,6 +32,7 @@ from objstore.cluster.rings import DATA_RINGS, ring_key
 from objstore.drives.directories import DataDirectory
 from objstore.membership.control.rebuild import RECOVER, STANDING, Recovered, Recovery, Seat
 from objstore.membership.control.rebuild_rules import RecoveryState
+from objstore.membership.health.voter_survey import led_in
 from objstore.membership.local.replicas import LocalReplicas
 from objstore.membership.recovery import command as cluster_recovery
 from objstore.membership.recovery.command import (
@@ -103,7 +104,12 @@ async def prepare(group):
     catalog, kit = group.nodes[0].catalog, CommandKit(BUCKET.bucket_id)
     await BucketRegistry(control, catalog, Ids(os.urandom)).publish(BUCKET, kit.at)
     await catalog.submit(BUCKET, b"old", kit.put(b"old", b"kept"))
-    return kit
+    # A majority acknowledges the write, but the tests need it on whichever node survives.
+    board = group.nodes[0].node.replication_status
+    while True:
+        led = led_in(await board.collect())
+        if len(led) == PARTITIONS and all(set(h.voters) == set(h.complete) for h in led.values()):
+            return kit
 
 
 def play(tmp_path, scenario, count=3, members_count=3):
