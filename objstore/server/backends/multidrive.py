@@ -96,7 +96,7 @@ class MultidriveBackend(Backend):
         replicas, drives = self.host.statistics(hung=hung), self.inventory.counted()
         return Availability(
             len(drives),
-            sum(bool(one.cause) or one.drive_id in hung for one in drives),
+            sum(bool(one.cause) or ReplicaId(one.drive_id) in hung for one in drives),
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
