@@ -217,8 +217,7 @@ async def open_local_drives(
     sites = DataDirectories(opening, clock, drive_settings(settings), system)
     sites.open()
     # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
-    # A node that takes over the record of a waiting node, as after a crash in its first start, waits too.
-    is_known = bool(inherited) and any(node.out != NEW for node in replaced)
+    is_known = any(_has_been_admitted(node, has_drives=bool(inherited)) for node in replaced)
     await record_address(control, owner.node, cluster, is_known=is_known, is_held=is_held)
     for drive, record in inherited.items():
         await control.put(DRIVES + drive, msgspec.json.encode(record))
@@ -226,6 +225,14 @@ async def open_local_drives(
         await control.delete(NODES + node.node_id)
     await sites.register(control)
     return sites
+
+
+def _has_been_admitted(replaced: NodeRecord, *, has_drives: bool) -> bool:
+    """Return whether the successor of a node gets data without an admission.
+
+    A node that crashes in its first start returns with a new ID. It takes over its own record, whose drives may not be recorded.
+    """
+    return replaced.is_data_node or (has_drives and replaced.out != NEW)
 
 
 def _refuse_data_node(record: NodeRecord | None) -> None:
