@@ -94,8 +94,8 @@ class Roster:
     def drop_absent(self, connected: Mapping[str, str]) -> None:
         """Prune the provisional members: addresses that count as nodes only because they were configured or found at startup.
 
-        An address stays provisional if its node is connected and has not yet written its node record. Call this once the cluster
-        has its first metadata ring. `connected` maps the address of each connected peer to its node ID.
+        An address stays provisional if its node is connected and has not yet written its node record. Call this once the nodes
+        of the first metadata ring have registered. `connected` maps the address of each connected peer to its node ID.
         """
         recorded = {record.node_id for record in self.records if record.address}
         self.provisional = [

@@ -11,7 +11,7 @@ from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, list_nodes
 from objstore.cluster.peers.peers import Peers
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.rings import METADATA_RINGS, holds_data
 from objstore.model.errors import Unavailable
 from objstore.tasks import Pacer, background
 
@@ -64,7 +64,19 @@ class MemberWatch:
             items = await self._control.list(CLUSTER_KEY, limit=1)
             cluster = next((item.value.decode() for item in items if item.key == CLUSTER_KEY), "")
         roster.has_cluster = roster.has_cluster or bool(cluster)
-        # The first metadata ring waits for the founders, so they count until it exists.
-        if cluster and roster.provisional and await self._control.list(METADATA_RINGS, limit=1):
+        if cluster and roster.provisional and await self._are_founders_recorded():
             roster.drop_absent({p.address: p.node_id for p in peers.others if p.is_connected})
         peers.refresh(cluster)
+
+    async def _are_founders_recorded(self) -> bool:
+        """Return whether the node records have the address of every founder that the cluster needs.
+
+        The first metadata ring of a new cluster waits for the founders. A converted standalone store has that ring from the
+        start, but its node has no address until it registers.
+        """
+        if not await self._control.list(METADATA_RINGS, limit=1):
+            return False
+        for record in self._peers.roster.records:
+            if not record.address and await holds_data(self._control, record.node_id):
+                return False
+        return True

@@ -165,6 +165,14 @@ MUTANTS: Final = {
         violation="lowered protection",
         module=_LIFE,
     ),
+    "converted-node-is-forgotten-before-it-registers": Mutant(
+        "objstore.membership.nodes.member_watch.MemberWatch._are_founders_recorded",
+        "not record.address",
+        "False",
+        seed=301791,
+        violation="unfinished change",
+        module=_LIFE,
+    ),
     "two-nodes-get-their-replicas-after-the-removal": Mutant(
         "objstore.cluster.ring_builder._pair_with_tiebreaker",
         "len(leaving) != 1",
