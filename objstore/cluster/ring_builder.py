@@ -221,16 +221,16 @@ async def cluster_metadata_ring(
     control: ControlStore,
     newest: Ring | None,
     listed_count: int,
-    change: Callable[[NodeRecord], NodeRecord] | None = None,
+    change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
+    *,
+    is_dry_run: bool = False,
 ) -> Ring | None:
     """Compute the next version of the ring that places a cluster's catalog replicas, or return None to keep the current one.
 
     `newest` is the current ring. `listed_count` is the number of cluster nodes, except those that an operator has removed.
-    A dry run passes a `change`, which is applied to each node record first.
+    `change` is applied to each node record first. A dry run does not raise the feature level.
     """
-    nodes = await list_nodes(control)
-    if change is not None:
-        nodes = {node: change(record) for node, record in nodes.items()}
+    nodes = {node: change(record) for node, record in (await list_nodes(control)).items()}
     # A node that has not registered yet may have drives, so the first ring waits for it.
     gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())
     members = sort_members(
@@ -242,7 +242,7 @@ async def cluster_metadata_ring(
         n for n, one in nodes.items() if WITNESS not in one.roles and one.out in {"", ABSENT}
     }
     data_drives = [member for member in members if member.node in storing]
-    rule = await _replica_rule(control, data_drives, is_dry_run=change is not None)
+    rule = await _replica_rule(control, data_drives, is_dry_run=is_dry_run)
     rule = rule._replace(has_older_nodes=bool(older_nodes(nodes.values())))
     drained = {node for node, record in nodes.items() if record.out == DRAINED}
     # A drained node that has left the ring never returns as a tiebreaker, so the ring must not wait for it.

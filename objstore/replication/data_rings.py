@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
@@ -21,7 +20,7 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.drive_marks import Marks
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.nodes import NEW, NodeRecord, list_nodes
+from objstore.cluster.nodes import NodeRecord, list_nodes
 from objstore.cluster.ring_builder import DataMembers, data_members, next_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
@@ -56,7 +55,7 @@ from objstore.placement import (
 from objstore.replication.coding import require_code
 from objstore.replication.goals import end_founding, next_layout
 from objstore.replication.layouts import coded_ring
-from objstore.replication.publishing import RingPostponed, publish_ring
+from objstore.replication.publishing import NodeChange, publish_safe_changes
 from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 
 __all__ = ["DataRings", "RingChange", "open_rings", "read_rings", "update_ring", "wanted_ring"]
@@ -198,25 +197,10 @@ async def wanted_ring(
 async def _publish(
     control: ControlStore, slots: Collection[DriveId], change: RingChange, *, is_final: bool = False
 ) -> dict[int, Ring]:
-    """Publish the next ring. If the new nodes in it must wait for others, publish only its other changes."""
-    try:
-        decide = partial(_ring_to_publish, control, slots, change)
-        return await publish_ring(control, DATA_RINGS, decide, is_final=is_final)
-    except RingPostponed as postponed:
-        newcomers, version = postponed.newcomers, postponed.version
+    async def decide(assume: NodeChange, newest: Ring | None) -> Ring | None:
+        return await _ring_to_publish(control, slots, change._replace(node=assume), newest)
 
-    def held_back(record: NodeRecord) -> NodeRecord:
-        return replace_fields(record, out=NEW) if record.node_id in newcomers else record
-
-    async def without_newcomers(newest: Ring | None) -> Ring | None:
-        if newest is None or newest.version >= version:
-            return None  # Another node has published that version, perhaps with the newcomers.
-        return await _ring_to_publish(control, slots, change._replace(node=held_back), newest)
-
-    try:
-        return await publish_ring(control, DATA_RINGS, without_newcomers)
-    except RingPostponed:  # A further node was admitted meanwhile, and publishes the ring itself.
-        return await read_all_rings(control, DATA_RINGS)
+    return await publish_safe_changes(control, DATA_RINGS, decide, is_final=is_final)
 
 
 async def _ring_to_publish(

@@ -6,7 +6,8 @@ change, because the rebalancer and the coordinator begin to move data into it at
 1. It does not keep a single copy while it has several drives.
 2. It leaves out a node only for a recorded reason: the node is drained, removed or marked out, or its drives are marked.
 3. It does not add a node to a cluster of one or two nodes while a further node is joining. The data would first be rewritten for
-   two nodes, and then again for three. An operator's `cluster add` ends this wait.
+   two nodes, and then again for three. The data ring and the metadata ring wait independently, because a step that keeps the
+   protection of one can lower that of the other. An operator's `cluster add` ends both waits.
 
 Each version is an immutable item. Concurrent publishers conflict on the version number. One wins; the other reads the winner's
 ring and decides again whether a change is still needed.
@@ -16,8 +17,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from typing import Final
 
+import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
@@ -28,7 +31,6 @@ from objstore.cluster.rings import (
     DATA_RINGS,
     InvalidRing,
     PlacementError,
-    newest_ring,
     read_rings,
     require_valid,
     ring_key,
@@ -38,7 +40,16 @@ from objstore.model.names import DriveId, NodeId
 from objstore.placement import Ring, active_drives
 from objstore.replication.survival import catalog_survival, data_survival, is_weaker
 
-__all__ = ["RingPostponed", "publish_ring", "require_safe"]
+__all__ = [
+    "NodeChange",
+    "RingPostponed",
+    "is_postponed",
+    "publish_ring",
+    "publish_safe_changes",
+    "require_safe",
+]
+
+NodeChange = Callable[[NodeRecord], NodeRecord]
 
 _FULL_CLUSTER: Final = 3
 """From this number of nodes on, an operator adds each further node, and so decides when a change is complete."""
@@ -86,6 +97,37 @@ async def publish_ring(
             return {**rings, ring.version: ring}
 
 
+async def publish_safe_changes(
+    control: ControlStore,
+    prefix: str,
+    decide: Callable[[NodeChange, Ring | None], Awaitable[Ring | None]],
+    *,
+    is_final: bool = False,
+) -> dict[int, Ring]:
+    """Like `publish_ring`, but if the new nodes of a ring must wait for others, publish only its other changes.
+
+    `decide` also gets a function that it must apply to each node record.
+    """
+    try:
+        unchanged = partial(decide, lambda record: record)
+        return await publish_ring(control, prefix, unchanged, is_final=is_final)
+    except RingPostponed as postponed:
+        newcomers, version = postponed.newcomers, postponed.version
+
+    def held_back(record: NodeRecord) -> NodeRecord:
+        return msgspec.structs.replace(record, out=NEW) if record.node_id in newcomers else record
+
+    async def without_newcomers(newest: Ring | None) -> Ring | None:
+        if newest is None or newest.version >= version:
+            return None  # Another node has published that version, perhaps with the newcomers.
+        return await decide(held_back, newest)
+
+    try:
+        return await publish_ring(control, prefix, without_newcomers)
+    except RingPostponed:  # A further node was admitted meanwhile, which leads to another attempt.
+        return await read_rings(control, prefix)
+
+
 async def require_safe(
     control: ControlStore, prefix: str, newest: Ring | None, ring: Ring, *, is_final: bool = False
 ) -> None:
@@ -112,13 +154,20 @@ async def require_safe(
             cause = f"it would take the data off {records[node].address}, which is not drained"
             raise _rejection(prefix, ring, cause)
     if not is_final and len(before) < _FULL_CLUSTER:
-        # The catalog follows the data, so it does not wait if the data ring already has these nodes.
-        data_ring = await newest_ring(control, DATA_RINGS) or newest
-        newcomers = after - before - _nodes_in(data_ring, owners)
-        _require_complete(ring, records, newcomers, after)
+        _require_complete(prefix, ring, records, after - before, after)
+
+
+async def is_postponed(control: ControlStore, prefix: str, newest: Ring | None, ring: Ring) -> bool:
+    """Return whether `ring` waits for a node that is joining. Raises `InvalidRing`."""
+    try:
+        await require_safe(control, prefix, newest, ring)
+    except RingPostponed:
+        return True
+    return False
 
 
 def _require_complete(
+    prefix: str,
     ring: Ring,
     records: Mapping[NodeId, NodeRecord],
     newcomers: Collection[NodeId],
@@ -133,8 +182,9 @@ def _require_complete(
     if not (newcomers and joining):
         return
     waiting = sorted(records[node].address for node in newcomers if node in records)
+    contents = "data" if prefix == DATA_RINGS else "catalog replica"
     raise RingPostponed(
-        f"no data moves to {' and '.join(waiting)} until {' and '.join(joining)} has joined too, because the data would "
+        f"no {contents} moves to {' and '.join(waiting)} until {' and '.join(joining)} has joined too, because the store would "
         "survive fewer losses in between. If that node keeps waiting, `objstore-node cluster status` names the cause. "
         f"To go on without it, run `objstore-node cluster add {''.join(waiting[:1])}`.",
         version=ring.version,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence, Sized
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final
 
@@ -23,7 +23,7 @@ from objstore.metadata.nodes.bootstrap import FOUNDED, nodes_without_replicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
-from objstore.replication.publishing import RingPostponed, publish_ring
+from objstore.replication.publishing import NodeChange, publish_safe_changes
 from objstore.rpc.client import RemoteNode
 from objstore.tasks import supervised
 
@@ -119,9 +119,11 @@ def publisher(
         records = (await list_nodes(control)).values()
         is_removed = any(one.node_id == own and one.out == REMOVED for one in records)
         listed_count = len(others) if is_removed else 1 + len(others)
-        decide = partial(cluster_metadata_ring, control, listed_count=listed_count)
-        with suppress(RingPostponed):  # The next admission changes the revision.
-            await publish_ring(control, METADATA_RINGS, decide)
+
+        async def decide(assume: NodeChange, newest: Ring | None) -> Ring | None:
+            return await cluster_metadata_ring(control, newest, listed_count, assume)
+
+        await publish_safe_changes(control, METADATA_RINGS, decide)
         checked = inputs
 
     return publish

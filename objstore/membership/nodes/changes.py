@@ -18,7 +18,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
-from objstore.cluster.ring_builder import PlacementError
+from objstore.cluster.ring_builder import PlacementError, cluster_metadata_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
     METADATA_RINGS,
@@ -48,10 +48,12 @@ from objstore.membership.nodes.change_risks import (
 from objstore.membership.nodes.progress import (
     ChangeProgress,
     EtcdMembers,
+    count_listed,
     is_shrunk,
     record_shrinking,
     tiebreakers,
 )
+from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
@@ -59,6 +61,7 @@ from objstore.model.objects import Scheme
 from objstore.placement import Ring, active_drives, count_nodes
 from objstore.replication.data_rings import open_rings
 from objstore.replication.placement_report import PlacementReport, placement_report
+from objstore.replication.publishing import is_postponed, publish_ring
 from objstore.replication.quorums import layout_limit
 from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
@@ -342,12 +345,27 @@ class RingChanges:
                 await record_shrinking(self._control)
             for record in records:
                 await record_node(self._control, record.node_id, change)
-            await open_rings(self._control, (), is_final=bool(request.add or request.drain))
+            is_final = bool(request.add or request.drain)
+            await open_rings(self._control, (), is_final=is_final)
+            if is_final:
+                await publish_ring(
+                    self._control, METADATA_RINGS, self._postponed_catalog_ring, is_final=True
+                )
         except (InvalidArgument, PlacementError) as error:
             raise Unavailable(
                 f"the change is stored, but no ring was published: {error}"
             ) from error
         return etcd
+
+    async def _postponed_catalog_ring(self, newest: Ring | None) -> Ring | None:
+        """Return the next metadata ring if it waits for a node that is joining. The coordinator publishes any other."""
+        if await self._control.get(FOUNDED) is None:
+            return None
+        listed_count = count_listed(self._views(), (await list_nodes(self._control)).values())
+        wanted = await cluster_metadata_ring(self._control, newest, listed_count)
+        if wanted is None or not await is_postponed(self._control, METADATA_RINGS, newest, wanted):
+            return None
+        return wanted
 
     async def _size(self) -> int:
         """Return the stored bytes, or 0 if the catalog is unavailable: an estimate must not block the removal of a lost node."""

@@ -38,6 +38,7 @@ __all__ = [
     "ChangeProgress",
     "EtcdMembers",
     "Progress",
+    "count_listed",
     "is_shrunk",
     "partitions_left",
     "record_shrinking",
@@ -99,10 +100,9 @@ class ChangeProgress:
         catalog = None
         if current.catalog is not None:
             records = map(change, (await list_nodes(self.control)).values())
-            removed = {record.node_id for record in records if record.out == REMOVED}
-            listed_count = sum(view.node_id not in removed for view in self.views())
+            listed_count = count_listed(self.views(), records)
             catalog = await cluster_metadata_ring(
-                self.control, current.catalog, listed_count, change
+                self.control, current.catalog, listed_count, change, is_dry_run=True
             )
         return Rings(data or current.data, catalog or current.catalog)
 
@@ -125,6 +125,7 @@ class ChangeProgress:
             left = partitions_left(wanted.catalog, await self.leader_reports(), offline)
         if left:
             unfinished.append(f"the catalog is not balanced yet: {counted(left, 'partition')} left")
+            unfinished += await self._catalog_obstacles(current.catalog, wanted.catalog)
             is_alone = count_nodes(wanted.data.members) == 1
             if is_alone and (older := [record.address for record in older_nodes(records)]):
                 unfinished.append(
@@ -133,6 +134,15 @@ class ChangeProgress:
         unfinished += [f"etcd is moving off {each}" for each in await self._leaving_etcd(records)]
         are_shards_in_place = await is_balanced(self.control, current.data.version)
         return Progress(are_shards_in_place, left, tuple(unfinished))
+
+    async def _catalog_obstacles(self, current: Ring | None, wanted: Ring | None) -> list[str]:
+        """Return why the coordinator does not publish the metadata ring `wanted`, if anything prevents that."""
+        if wanted is not None and wanted is not current:
+            try:
+                await require_safe(self.control, METADATA_RINGS, current, wanted)
+            except PlacementError as error:
+                return [error.message]
+        return []
 
     async def etcd_nodes(self) -> Collection[str] | None:
         """Return the addresses of the nodes with a member of the managed etcd, or None if they are not known."""
@@ -153,6 +163,12 @@ class ChangeProgress:
             return drained
         leaving = [address for address in drained if address in members]
         return leaving if has_one_node or 2 * len(leaving) >= len(members) else []
+
+
+def count_listed(views: Sequence[NodeView], records: Iterable[NodeRecord]) -> int:
+    """Count the nodes of the cluster, including those that have not registered yet, but not those that are removed."""
+    removed = {record.node_id for record in records if record.out == REMOVED}
+    return sum(view.node_id not in removed for view in views)
 
 
 def partitions_left(

@@ -14,6 +14,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_marks import RETIRED, write_mark
 from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.feature_level import mark_new_store
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, WITNESS, list_nodes, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import (
@@ -23,7 +24,7 @@ from objstore.cluster.rings import (
     InvalidRing,
     newest_ring,
 )
-from objstore.cluster.tolerance import store_tolerance
+from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.config.settings import ClusterSettings
 from objstore.membership.local.catalog import publisher
 from objstore.membership.local.drives import record_address
@@ -174,6 +175,41 @@ def test_an_operator_can_go_on_without_a_node_that_does_not_join(play):
         assert await large_scheme(control) == Scheme(1, 1)
 
     play(scenario, 4)
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_the_catalog_waits_for_a_joining_node_although_the_data_does_not(play, is_abandoned):
+    """Seven drives keep five replicas, and so do four nodes. Three nodes, two of them with one drive, keep only three."""
+
+    async def scenario(control):
+        await control.put(FOUNDED, b"1")
+        await mark_new_store(control)
+        await store_drive_tolerance(control, 2)
+        assert (await place_catalog(control)).width == 5
+        await add_node(control, 3, 1, NEW)
+        for number in (1, 2):
+            await add_node(control, number, 1)
+        assert await large_scheme(control) == Scheme(1, 2)
+        await write_mark(control, "n0-d5", RETIRED)
+        coordinate = publisher(["n1", "n2", "n3"])
+        await coordinate(control)
+        waiting = await newest_ring(control, METADATA_RINGS)
+        assert replicas_by_node(waiting) == {"n0": 5}
+        assert "n0-d5" not in {member.drive for member in waiting.members}
+        handler = changes(control, count=4, led=reports(waiting))
+        unfinished = " ".join((await handler.carry_out(PLAN)).unfinished)
+        assert f"until {address_of(3)} has joined" in unfinished
+        if is_abandoned:
+            await handler.carry_out(ChangeRequest(add="n1"))
+        else:
+            await set_out(control, "n3", "")
+        await coordinate(control)
+        expected = (
+            {"n0": 1, "n1": 1, "n2": 1} if is_abandoned else {"n0": 2, "n1": 1, "n2": 1, "n3": 1}
+        )
+        assert replicas_by_node(await newest_ring(control, METADATA_RINGS)) == expected
+
+    play(scenario, 7)
 
 
 def test_a_weaker_ring_without_a_node_that_nobody_has_drained_is_rejected(play):

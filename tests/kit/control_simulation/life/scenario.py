@@ -313,11 +313,17 @@ class LifeScenario:
     async def _add_waiting_node(self) -> None:
         """A cluster with fewer than three data nodes must admit a new node by itself."""
         records = self._store.records
-        if sum(record.is_data_node for record in records.values()) >= 3:
-            for machine in self._data_nodes:
-                record = records.get(machine.address)
-                if machine.node and record is not None and record.out == NEW:
-                    await self._command(ChangeRequest(add=machine.address))
+        if sum(record.is_data_node for record in records.values()) < 3:
+            return
+        registered = [machine for machine in self._data_nodes if machine.address in records]
+        waiting = [machine for machine in registered if records[machine.address].out == NEW]
+        if not waiting or not all(machine.node for machine in waiting):
+            return
+        added = waiting if self._chance.random() < 0.7 else waiting[:1]
+        chosen = [machine for machine in registered if machine in added or machine not in waiting]
+        if len(chosen) < len(self._data_nodes):
+            self._store.allow_layout(chosen)
+        await self._command(ChangeRequest(add="all" if len(added) > 1 else added[0].address))
 
     async def _check_control_store(self) -> None:
         store = self._store

@@ -163,20 +163,13 @@ class Store(Cluster):
             large = schemes_of(ring).large
             layout = f"{large.k}+{large.m}" if prefix == DATA_RINGS else f"{ring.width} replicas"
             self.note(f"{key}: {layout} on {self._addresses_in(ring)}")
-            self._allow_for_latecomers(ring)
+            self._allow_for_latecomers()
             if prefix == DATA_RINGS:
                 rings = DataRings({ring.version: ring})
                 RebalancerModel(self.contents, rings, self._chance).overwrite_objects()
 
-    def _allow_for_latecomers(self, ring: Ring) -> None:
-        """A joining node starts a second change if the publisher of a ring has not heard of it, or if the ring has three nodes.
-
-        From three nodes on, the product regards each further node as a change of its own, which an operator requests.
-        """
-        addresses = set(self._addresses_in(ring))
-        is_full = len(addresses) >= 3
-        if is_full and any(machine.address not in addresses for machine in self.joining):
-            self.allow_layout([machine for machine in self.hosts if machine.address in addresses])
+    def _allow_for_latecomers(self) -> None:
+        """A joining node starts a second change if the publisher of a ring cannot have heard of it."""
         since_s = self.loop.now_s - _PUBLICATION_S
         late = [m for m in self.joining if self._registered_s.get(m.address, inf) > since_s]
         if late:
