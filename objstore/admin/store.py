@@ -87,7 +87,7 @@ class Cluster(msgspec.Struct, frozen=True):
     drives: list[Drive]
     ring: RingShape
     released: list[Drive] = []
-    """The retired drives that are empty and can be pulled. They are not in `drives`."""
+    """The retired drives that are empty. `next_step` says whether one can be pulled. They are not in `drives`."""
 
 
 class FeatureLevel(msgspec.Struct, frozen=True):

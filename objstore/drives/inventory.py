@@ -25,6 +25,10 @@ from objstore.storage.verdict import DriveReport
 __all__ = ["DriveInventory", "KnownDrive"]
 
 _CATALOG_AFTER_S: Final = 60.0
+_MAY_HOLD_ETCD: Final = (
+    "It is retired and has no objects left, but it may hold the etcd member of its node. "
+    "Before you pull it, restart the node without it, and run `objstore-node cluster wait --balanced`."
+)
 
 
 class KnownDrive(NamedTuple):
@@ -60,6 +64,11 @@ class KnownDrive(NamedTuple):
         return f"{self.address} {self.path}".lstrip()
 
     @property
+    def has_failed(self) -> bool:
+        """Whether it is offline while its node responds."""
+        return self.is_node_up and bool(self.cause)
+
+    @property
     def is_empty(self) -> bool:
         """Whether its shards and catalog replicas have moved to other drives."""
         return self.mark in {OUT, RETIRED} and self.absence is not None and self.absence.is_empty
@@ -83,6 +92,8 @@ class DriveInventory(Job):
         directories: DataDirectories,
         out_after_s: float,
         remote: Callable[[], Mapping[NodeId, Sequence[PublishedDirectory]]] | None = None,
+        *,
+        has_managed_etcd: bool = False,
     ) -> None:
         """In a cluster, `remote` returns the drive lists of the other nodes that respond."""
         super().__init__()
@@ -94,6 +105,7 @@ class DriveInventory(Job):
         self.marks: Marks = {}
         self._directories = directories
         self._remote = remote
+        self._has_managed_etcd = has_managed_etcd
         self._generation = 0
         self._is_mixed = False
         self._records: Mapping[DriveId, DriveRecord] = {}
@@ -161,10 +173,8 @@ class DriveInventory(Job):
         """Say what happens next to a slow, offline or retired drive, and when."""
         absence = drive.absence or Absence()
         remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
-        if drive.is_released:
-            return "It is retired and empty, and can be pulled."
         if drive.mark == RETIRED:
-            return "It is retired and still needed until its data has moved."
+            return self._retirement_step(drive)
         if not drive.cause or not drive.is_node_up:
             if drive.report.slow == "link":
                 remedy = "Check the cable, the switch port and other traffic."
@@ -183,6 +193,14 @@ class DriveInventory(Job):
         minutes = max(1, ceil((self.out_after_s - absence.offline_s) / 60))
         condition = "" if drive.mark else ", if the other drives suffice"
         return f"Its catalog replicas {catalog}, and its shards are rebuilt elsewhere within {minutes} min{condition}."
+
+    def _retirement_step(self, drive: KnownDrive) -> str:
+        """An etcd member leaves a drive only when its node runs without that drive."""
+        if not drive.is_released:
+            return "It is retired and still needed until its data has moved."
+        if self._has_managed_etcd and not drive.has_failed:
+            return _MAY_HOLD_ETCD
+        return "It is retired and empty, and can be pulled."
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

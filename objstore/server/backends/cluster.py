@@ -337,7 +337,9 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         control=control,
         catalog=replicas.node.catalog,
         directories=directories,
-        inventory=DriveInventory(control, directories, out_after_s, drives.lists),
+        inventory=DriveInventory(
+            control, directories, out_after_s, drives.lists, has_managed_etcd=bool(etcd.membership)
+        ),
         drives=drives,
         distance=drives.distance,
         rings=rings,
