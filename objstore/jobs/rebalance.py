@@ -143,10 +143,12 @@ class Rebalancer(HealingJob):
         nodes: HealingNodes | None = None,
         pause: Pause | None = None,
         directory_of: Callable[[DriveId], str] = str,
+        failed_drives: Callable[[], Sequence[str]] = tuple,
     ) -> None:
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed.
 
-        On a standalone server, such writes matter only if a drive is draining.
+        On a standalone server, such writes matter only if a drive is draining. `failed_drives` names the offline drives
+        of the current ring.
         """
         super().__init__(control, catalog, nodes, pause)
         self._late_writes_s = late_writes_s
@@ -162,6 +164,7 @@ class Rebalancer(HealingJob):
         self._on_loss = on_loss
         self._node = node
         self._directory_of = directory_of
+        self._failed_drives = failed_drives
         self._margin = UploadMargin(data)
         self._rewriter = Rewriter(catalog, data, ids, clock)
         self._moved_s = -_STALLED_S
@@ -352,7 +355,7 @@ class Rebalancer(HealingJob):
             waiting=waiting,
             lost=0 if is_done else state.waiting_lost,
             has_only_lost=state.has_only_lost and not is_done,
-            cause="" if is_done else state.cause,
+            cause="" if is_done else self._with_failed_drives(state.cause),
             is_stopped=self._is_paused,
             is_done=is_done,
             missing_bytes={self._directory_of(slot): one[1] for slot, one in shortages.items()},
@@ -360,6 +363,10 @@ class Rebalancer(HealingJob):
             progress=None if is_done else progress,
         )
         await note_progress(self._control, self._node, self.progress)
+
+    def _with_failed_drives(self, cause: str) -> str:
+        names = ", ".join(self._failed_drives())
+        return f"{cause} (offline: {names})" if cause and names else cause
 
     async def _goal(self) -> Goal:
         return Goal(ring_version=self._ring_version())

@@ -88,7 +88,8 @@ def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) ->
         return loss_advice(progress)
     return space_advice(progress) or (
         f"the rebalance cannot move {counted(progress.waiting, 'object or part', 'objects or parts')}: "
-        f"{progress.cause or 'a drive is offline'}. Bring the offline drive or node back, or free space on it. "
+        f"{progress.cause or 'a drive is offline'}. "
+        "Bring the offline drive or node back, replace the drive, or free space on it. "
         "Give up a lost drive with `objstore-node drive retire`, and a lost node with `objstore-node cluster remove`. "
         "The rebalance retries automatically."
     )

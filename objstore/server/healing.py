@@ -14,6 +14,7 @@ from objstore.jobs.rebalance_progress import read_throttle
 from objstore.jobs.rebuild import Rebuilder
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
+from objstore.placement import active_drives
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
 
@@ -39,6 +40,11 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
     def directory_of(slot: DriveId) -> str:
         return next((one.name for one in backend.inventory.all() if one.slot == slot), slot)
 
+    def failed_drives() -> list[str]:
+        receivers = active_drives(backend.rings.current.members)
+        drives = backend.inventory.all()
+        return [one.name for one in drives if one.has_failed and one.slot in receivers]
+
     rebalancer = Rebalancer(
         control,
         catalog,
@@ -53,6 +59,7 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         on_loss=scrub.report_loss,
         nodes=nodes,
         directory_of=directory_of,
+        failed_drives=failed_drives,
     )
 
     if peers is not None:

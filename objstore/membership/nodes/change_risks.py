@@ -8,18 +8,21 @@ from typing import Final
 from objstore.cluster.nodes import ABSENT, DRAINED, NEW, STORAGE, NodeRecord
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.tolerance import count_data_nodes, domains_needed
+from objstore.drives.inventory import KnownDrive
 from objstore.membership.health.diagnosis import Problem
 from objstore.membership.health.drawbacks import Rings, planned_drawbacks
 from objstore.metadata.nodes.replication_status import Holders
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.sizes import format_size
-from objstore.placement import Ring
+from objstore.placement import Ring, active_drives
 from objstore.replication.placement_report import RingCapacity
 from objstore.replication.quorums import Place, ring_quorums, stored_schemes
 
 __all__ = [
+    "catalog_obstacles",
     "change_warnings",
+    "drive_warnings",
     "has_other_copies",
     "idle_nodes",
     "offline_nodes",
@@ -116,6 +119,39 @@ def change_warnings(before: Rings, after: Rings, offline: Mapping[NodeId, str]) 
     receivers = {member.node for member in after.data.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):
         yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."
+
+
+def drive_warnings(planned: Rings, drives: Sequence[KnownDrive]) -> Iterator[str]:
+    """Warn of the failed drives that a planned layout depends on."""
+    failed = [drive for drive in drives if drive.has_failed]
+    receivers = active_drives(planned.data.members)
+    for drive in failed:
+        if drive.slot in receivers:
+            yield f"the rebalance may not finish while drive {drive.name} is offline. {_remedy(drive)}"
+    if planned.catalog and _lacks_quorum(planned.catalog, {drive.drive_id for drive in failed}):
+        yield (
+            "requests can fail after this change, because the catalog needs an offline drive for its quorum. "
+            "Bring the offline drives back or replace them first."
+        )
+
+
+def _lacks_quorum(catalog: Ring, offline: Collection[DriveId]) -> bool:
+    return any(
+        2 * sum(drive in offline for drive in catalog.homes(partition)) >= catalog.width
+        for partition in map(PartitionId, range(catalog.partitions_count))
+    )
+
+
+def catalog_obstacles(catalog: Ring, drives: Sequence[KnownDrive]) -> Iterator[str]:
+    """Name each failed drive on which a metadata ring places replicas."""
+    receivers = active_drives(catalog.members)
+    for drive in drives:
+        if drive.has_failed and drive.drive_id in receivers:
+            yield f"no catalog replica can move to drive {drive.name}, which is offline. {_remedy(drive)}"
+
+
+def _remedy(drive: KnownDrive) -> str:
+    return f"Bring it back or replace it, or run `objstore-node drive retire {drive.drive_id}` if the other drives suffice."
 
 
 def space_warnings(stored_bytes: int, capacity: RingCapacity | None) -> Iterator[str]:

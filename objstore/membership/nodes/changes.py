@@ -27,6 +27,7 @@ from objstore.cluster.rings import (
     rings_in_use,
 )
 from objstore.cluster.tolerance import read_tolerance
+from objstore.drives.inventory import KnownDrive
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     obstacle,
@@ -37,7 +38,9 @@ from objstore.jobs.rebalance_progress import (
 from objstore.membership.health.diagnosis import Problem
 from objstore.membership.health.drawbacks import Rings, last_change_drawbacks
 from objstore.membership.nodes.change_risks import (
+    catalog_obstacles,
     change_warnings,
+    drive_warnings,
     has_other_copies,
     idle_nodes,
     offline_nodes,
@@ -161,7 +164,7 @@ CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
 class RingChanges:
     """Applies change requests."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         control: ControlStore,
         views: Callable[[], Sequence[NodeView]],
@@ -169,18 +172,20 @@ class RingChanges:
         leader_reports: Callable[[], Awaitable[Mapping[PartitionId, Holders]]],
         etcd: EtcdMembers | None = None,
         *,
+        drives: Callable[[], Sequence[KnownDrive]] = tuple,
         is_reduced: bool = False,
     ) -> None:
         """`views` returns the state of all nodes, and `stored_bytes` the size of all buckets.
 
         `leader_reports` returns the voters of each catalog partition that has a leader. `etcd` is None for an external etcd.
-        `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
+        `drives` returns the drives of all nodes. `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
         """
         self._control = control
         self._views = views
         self._stored_bytes = stored_bytes
         self._leader_reports = leader_reports
         self._etcd = etcd
+        self._drives = drives
         self._is_reduced = is_reduced
         self._progress = ChangeProgress(control, views, leader_reports, etcd)
 
@@ -242,6 +247,9 @@ class RingChanges:
             moves_bytes = self._moved_bytes(before.data, after.data, stored_bytes)
             warnings += space_warnings(stored_bytes, placement.capacity)
         progress = await self._progress.measure()
+        unfinished = progress.unfinished
+        if progress.catalog_partitions_left and after.catalog is not None:
+            unfinished += tuple(catalog_obstacles(after.catalog, self._drives()))
         return Outlook(
             scheme=describe_ring(after.data, "nodes", is_reduced=self._is_reduced),
             nodes=tuple(
@@ -264,7 +272,7 @@ class RingChanges:
             losses_max=await self._losses_max(rings),
             placement=placement,
             warnings=tuple(warnings),
-            unfinished=progress.unfinished,
+            unfinished=unfinished,
             are_shards_in_place=progress.are_shards_in_place,
             catalog_partitions_left=progress.catalog_partitions_left,
             tiebreakers=tuple(tiebreakers(records, after.catalog)) if after.catalog else (),
@@ -281,7 +289,8 @@ class RingChanges:
         reached, *later = await rings_in_use(self._control, earlier)
         baseline = Rings(reached, None) if later else before
         offline = offline_nodes(records, self._views())
-        return await asyncio.to_thread(list, change_warnings(baseline, after, offline))
+        warnings = await asyncio.to_thread(list, change_warnings(baseline, after, offline))
+        return [*warnings, *drive_warnings(after, self._drives())]
 
     async def _placement(self, ring: Ring) -> PlacementReport:
         """Without an answer from etcd, the report leaves out the zones of its members."""

@@ -179,6 +179,7 @@ class ClusterBackend(Backend):
             stored_bytes,
             survey.leader_reports,
             self.etcd.membership,
+            drives=self.inventory.all,
             is_reduced=self.settings.s3.is_reduced,
         )
         check = ClusterCheck(

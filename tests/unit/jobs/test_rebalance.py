@@ -31,7 +31,7 @@ BIG = bytes(range(256)) * 40
 class Grown:
     """A world whose ring has become wider since its objects were stored."""
 
-    def __init__(self, world, late_writes_s=0.0, on_loss=None):
+    def __init__(self, world, late_writes_s=0.0, on_loss=None, failed_drives=tuple):
         self.world = world
         self.pauses = []
         self.mover = Rebalancer(
@@ -45,6 +45,7 @@ class Grown:
             pause=self.pause,
             late_writes_s=late_writes_s,
             on_loss=on_loss,
+            failed_drives=failed_drives,
         )
         world.store._homes.scheme = NEW
 
@@ -249,6 +250,21 @@ def test_a_drive_that_is_away_ends_nothing(grow, monkeypatch):
         await grown.mover.work()
         assert await grown.schemes() == [NEW] * 4
         assert await world.get(bucket, b"other") == BIG
+
+    grow(story)
+
+
+def test_a_blocked_rebalance_names_the_failed_drives(grow, monkeypatch):
+    async def refuse(*_given, **_more):
+        raise DriveUnavailable("too few drives")
+
+    async def story(grown, _bucket):
+        world = grown.world
+        monkeypatch.setattr(world.store, "write", refuse)
+        with pytest.raises(DriveUnavailable):
+            await Grown(world, failed_drives=lambda: ["/mnt/b"]).mover.work()
+        advice = obstacle(await read_progress(world.control), 7, 50)
+        assert "too few drives (offline: /mnt/b). Bring" in advice
 
     grow(story)
 

@@ -6,13 +6,16 @@ import asyncio
 from functools import partial
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from objstore.cli.cluster.changes import plan_lines
+from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS
+from objstore.drives.inventory import KnownDrive
 from objstore.jobs.rebalance_progress import MoveProgress, note_progress
 from objstore.membership.nodes.changes import ChangeRequest, RingChanges
 from objstore.model.errors import InvalidArgument, Unavailable
@@ -291,3 +294,61 @@ def test_a_drain_warns_about_fewer_copies_and_offline_receivers(play) -> None:
         assert "until 10.0.0.0:1 responds" in offline
 
     play(scenario, 3)
+
+
+async def add_drives(control, count):
+    """Give two nodes `count` drives each, and publish their rings."""
+    for node in ("n0", "n1"):
+        for drive in (f"{node}-d{index}" for index in range(1, count)):
+            record = DriveRecord(drive, "/d", node=node)
+            await control.put(DRIVES + drive, msgspec.json.encode(record))
+    await open_rings(control, ())
+    await settle(control)
+
+
+async def settle(control):
+    decide = partial(cluster_metadata_ring, control, listed_count=2)
+    await publish_ring(control, METADATA_RINGS, decide)
+    await control.put(BALANCED_RING, b"%d" % (await read_rings(control)).version)
+
+
+def failed_drive(number):
+    return KnownDrive(
+        drive_id=f"d{number}",
+        slot=f"d{number}",
+        address=address_of(number),
+        path="/d",
+        cause="directory is missing",
+        is_local=False,
+        is_node_up=True,
+        is_full=False,
+        mark="",
+        absence=None,
+    )
+
+
+@pytest.mark.parametrize(("count", "stops_requests"), [(4, False), (2, True)])
+def test_a_drain_names_a_failed_drive_of_the_remaining_node(play, count, stops_requests) -> None:
+    async def scenario(control):
+        await add_drives(control, count)
+        reports = partial(asyncio.sleep, 0, {})
+        ask = RingChanges(
+            control,
+            lambda: [
+                NodeView(address=address_of(n), node_id=f"n{n}", state="alive") for n in (0, 1)
+            ],
+            stored_bytes,
+            reports,
+            drives=lambda: [failed_drive(0), failed_drive(1)],
+        ).carry_out
+        for is_trial in (True, False):
+            text = "\n".join((await ask(ChangeRequest(drain="n1", is_trial=is_trial))).warnings)
+            assert "may not finish while drive 10.0.0.0:1 /d is offline" in text
+            assert "10.0.0.1:1" not in text
+            assert ("requests can fail" in text) == stops_requests
+        await settle(control)
+        _, stalled = (await ask(ChangeRequest(is_trial=True))).unfinished
+        assert "move to drive 10.0.0.0:1 /d" in stalled
+        assert "`objstore-node drive retire d0`" in stalled
+
+    play(scenario, 2)
