@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Iterator, Mapping
+from itertools import groupby, islice
 from typing import Final, NamedTuple
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import METADATA_RINGS, read_rings, rings_in_use
+from objstore.model.names import NodeId
 from objstore.placement import Ring, count_nodes
 from objstore.replication.quorums import stored_schemes
 from objstore.replication.survival import catalog_drawbacks, data_drawbacks, space_drawback
@@ -38,12 +40,12 @@ async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, 
     """Describe the drawbacks of a cluster's last change of scheme, which a node can cause just by joining.
 
     They are reported until the data has moved. A cluster of two data nodes keeps reporting them, because it is rarely meant to
-    stay at that size.
+    stay at that size. That does not apply if it has only returned to its own two nodes.
     """
     data = data_rings[max(data_rings)]
     old_data = (await rings_in_use(control, data_rings))[0]
     catalog = old_catalog = None
-    if count_nodes(data.members) == _PAIR:
+    if count_nodes(data.members) == _PAIR and not _is_drain_undone(data_rings):
         old_data = _before_last_change(data_rings, lambda ring: frozenset(stored_schemes(ring)))
         if catalog_rings := await read_rings(control, METADATA_RINGS):
             catalog = catalog_rings[max(catalog_rings)]
@@ -59,6 +61,19 @@ async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, 
     if space := space_drawback(old_data, data):
         found.append(f"The last change of nodes or scheme needs more space: {space}.")
     return found
+
+
+def _is_drain_undone(data_rings: Mapping[int, Ring]) -> bool:
+    """Return whether the data went from the current nodes to a single node, and back."""
+
+    def nodes(version: int) -> frozenset[NodeId] | None:
+        members = data_rings[version].members
+        if count_nodes(members) == 1:
+            return None
+        return frozenset(member.node for member in members if not member.is_draining)
+
+    history = [key for key, _ in islice(groupby(sorted(data_rings, reverse=True), nodes), 3)]
+    return history[1:] == [None, history[0]]
 
 
 def _before_last_change(rings: Mapping[int, Ring], scheme_of: Callable[[Ring], Hashable]) -> Ring:

@@ -352,3 +352,27 @@ def test_a_drain_names_a_failed_drive_of_the_remaining_node(play, count, stops_r
         assert "`objstore-node drive retire d0`" in stalled
 
     play(scenario, 2)
+
+
+def test_an_undone_drain_of_one_of_two_nodes_leaves_no_warning(play) -> None:
+    async def scenario(control):
+        await add_drives(control, 4)
+        ask = changes(control, count=2).carry_out
+        for request in (ChangeRequest(drain="n1"), ChangeRequest(add="n1")) * 2:
+            await ask(request)
+            await settle(control)
+            assert (await ask(ChangeRequest(is_trial=True))).warnings == ()
+
+    play(scenario, 2)
+
+
+def test_two_nodes_that_were_three_keep_their_warning(play) -> None:
+    async def scenario(control):
+        await open_rings(control, [await add_node(control, 2)])
+        ask = changes(control, count=3).carry_out
+        await ask(ChangeRequest(drain="n2"))
+        await settle(control)
+        (warning,) = (await ask(ChangeRequest(is_trial=True))).warnings
+        assert "loss of 1 node instead of 2" in warning
+
+    play(scenario, 2)
