@@ -450,9 +450,10 @@ def _notices(
     backend: Backend, protection: str, folders: BucketDirectories | None, pauses: Pauses
 ) -> Iterator[str]:
     settings = backend.settings
-    yield f"Durability    {backend.describe_durability()}"
-    if len(backend.rings.current.members) > 1:
-        yield f"Lost drives   {protection}, at full redundancy"
+    if not backend.is_removed():
+        yield f"Durability    {backend.describe_durability()}"
+        if len(backend.rings.current.members) > 1:
+            yield f"Lost drives   {protection}, at full redundancy"
     yield from backend.notices
     yield from backend.root_key_manager.notices()
     if notice := pauses.notice():

@@ -66,6 +66,12 @@ def test_a_server_moves_to_another_machine_without_a_single_copy_or_a_recovery(t
         cluster.operate("resume")
         cluster.operate("wait")
         cluster.operate("remove", old, "--yes")
+        cluster.stop(0)
+        join(cluster, 0, seeds=(1,))
+        status = cluster.operate("status")
+        assert ("was removed from" in status, "Health: degraded" in status) == (True, True), status
+        banner = cluster.log(0).rpartition("is ready after")[2]
+        assert ("REMOVED" in banner, "Durability" in banner) == (True, False), banner
         cluster.kill(0)
         shutil.rmtree(cluster.directories(0)[0].parent)
 

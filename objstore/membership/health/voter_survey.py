@@ -12,7 +12,7 @@ from typing import Final
 
 from objstore.cluster.control.keys import HEALTH_PROBE_KEY
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.nodes import list_nodes
+from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.consensus import ReplicaId
 from objstore.membership.health.fault_tolerance import Survey
@@ -116,11 +116,13 @@ class ClusterSurvey:
             _control_error(self.control),
             self._queue(),
         )
-        cut_off = cut_off_nodes(statuses)
         records = await list_nodes(self.control)
+        # The other nodes report a removed node as down, which is no cut link.
+        removed = {node for node, record in records.items() if record.out == REMOVED}
+        cut_off = cut_off_nodes({n: status for n, status in statuses.items() if n not in removed})
         nodes = {
             node: Place(node=node, zone=records[node].zone)
-            for node in (statuses.keys() & records.keys()) - cut_off
+            for node in (statuses.keys() & records.keys()) - cut_off - removed
         }
         usable = {r: nodes[n]._replace(drive=r) for n in nodes for r in statuses[n].usable}
         led = await _completed(led_in(statuses), self._led)

@@ -123,6 +123,9 @@ class ClusterBackend(Backend):
     def is_coordinator(self) -> bool:
         return self.node.coordination.driver.is_coordinator
 
+    def is_removed(self) -> bool:
+        return bool(self.etcd.removed.notice())
+
     def is_control_store_up(self) -> bool:
         return self.control.is_following
 
@@ -416,10 +419,11 @@ def _add_offline_notice(readiness: Readiness, inventory: DriveInventory) -> None
 def _notices(
     directories: DataDirectories, differences: Sequence[Problem], removed: str
 ) -> list[str]:
+    status = "`objstore-node cluster status` shows whether a node can be lost"
     lines = [
-        ("Gateway", "" if directories.listed else "this node holds no data"),
-        ("Cluster", "`objstore-node cluster status` shows whether a node can be lost"),
-        *(("SETTINGS", problem.text) for problem in differences),
         ("REMOVED", removed),
+        ("Gateway", "" if directories.listed else "this node holds no data"),
+        ("Cluster", "" if removed else status),
+        *(("SETTINGS", problem.text) for problem in differences),
     ]
     return [f"{label:14}{text}" for label, text in lines if text]

@@ -133,6 +133,10 @@ class Backend(Stores, ABC):
         """Return the admin API operations that only this backend has."""
         return ()
 
+    def is_removed(self) -> bool:
+        """Return whether this node was removed from its cluster."""
+        return False
+
     def describe_durability(self) -> str:
         is_reduced = self.settings.s3.is_reduced
         return describe_ring(self.rings.current, self.failure_domain, is_reduced=is_reduced)

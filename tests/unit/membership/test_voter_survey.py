@@ -5,6 +5,9 @@ from __future__ import annotations
 from functools import partial
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
+from objstore.cluster.nodes import REMOVED, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.membership.health.voter_survey import ClusterSurvey
@@ -48,5 +51,15 @@ def test_one_end_of_a_cut_link_counts_as_offline(play):
         found = await survey(control, down=("n1",))
         assert found.cut_off == {"n0"}
         assert {len(group.current) for group in found.voters} == {2}
+
+    play(scenario, 3)
+
+
+def test_a_removed_node_that_the_others_do_not_reach_is_no_cut_link(play):
+    async def scenario(control):
+        await record_node(control, "n1", partial(replace, out=REMOVED))
+        found = await survey(control, down=("n1",))
+        assert not found.cut_off
+        assert {place.node for group in found.voters for place in group.current} == {"n0", "n2"}
 
     play(scenario, 3)
