@@ -60,9 +60,8 @@ class _Launcher:
         launch = _Launch(command, options, descriptors, Future())
         socket.send_fds(self._sender, [b"x"], descriptors)
         with ExitStack() as stack:
-            if (
-                gc.isenabled()
-            ):  # A finalizer on the thread would close a descriptor in the wrong table.
+            # A finalizer on the thread would close a descriptor in the wrong table.
+            if gc.isenabled():
                 gc.disable()
                 stack.callback(gc.enable)
             self._launches.put(launch)
@@ -82,9 +81,8 @@ class _Launcher:
             try:
                 with ExitStack() as stack:
                     self._receive(launch.descriptors, stack)
-                    blocked = signal.pthread_sigmask(
-                        signal.SIG_SETMASK, usual_mask
-                    )  # The child inherits it.
+                    # The child inherits the signal mask.
+                    blocked = signal.pthread_sigmask(signal.SIG_SETMASK, usual_mask)
                     stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, blocked)
                     process = _popen(launch.command, launch.options)
                 launch.outcome.set_result(process)

@@ -188,9 +188,8 @@ async def data_members(
         if slot not in known and nodes.get(slot) not in removed
     ]
     draining = set(marked)
-    if (
-        len(set(nodes.values())) > 1
-    ):  # The only node with drives keeps the data, whatever its record says.
+    # The only node with drives keeps the data, whatever its record says.
+    if len(set(nodes.values())) > 1:
         draining.update(slot for slot, node in nodes.items() if node in out)
         draining.update(s for s, member in known.items() if s not in nodes and member.node in out)
     members = in_domains([*known.values(), *new], nodes, zones, alone="node-1", draining=draining)

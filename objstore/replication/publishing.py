@@ -158,11 +158,11 @@ async def require_safe(
 
 
 async def is_postponed(control: ControlStore, prefix: str, newest: Ring | None, ring: Ring) -> bool:
-    """Return whether `ring` waits for a node that is joining. Raises `InvalidRing`."""
+    """Return whether `ring` waits for a node that is joining, and is otherwise valid."""
     try:
         await require_safe(control, prefix, newest, ring)
-    except RingPostponed:
-        return True
+    except PlacementError as error:
+        return isinstance(error, RingPostponed)
     return False
 
 

@@ -44,9 +44,8 @@ class EtcdMembersJob(Job):
             if (surplus := await self._surplus()) is not None:
                 await self._membership.resign(surplus)
                 _log.info("etcd_member_left_zone", member=str(surplus))
-                return (
-                    JobState.BUSY
-                )  # The next one may have to leave too. Until then, etcd needs it for a majority.
+                # The next member may have to leave too. Until then, etcd needs it for a majority.
+                return JobState.BUSY
         return JobState.IDLE
 
     async def _surplus(self) -> NodeAddress | None:
