@@ -10,9 +10,8 @@ import json
 import pytest
 
 from tests.compatibility.released import differences, sample_path
-from tests.compatibility.test_service_stores import NOW, run
+from tests.compatibility.test_service_stores import NOW, run, verify_integrity
 from tests.compatibility.test_stores import read, verify_access, write_more
-from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_coded_stores as sample
 from tests.samples.write_full_stores import deployment, state_of, unpack
@@ -50,15 +49,7 @@ def test_released_store_keeps_its_objects_views_and_layout(name, tmp_path):
         assert sample.schemes_of(store) == expected["schemes"]
         sample.fill_sizes(store.client(0, attempts=5))
         assert sample.schemes_of(store) == expected["schemes"]
-        if name == "coded-cluster":
-            wait_until(
-                lambda: store.cluster_command(0, "check").returncode == 0,
-                "a clean check",
-                every_s=2,
-            )
-        else:
-            store.stop(0)
-            run(store, "check", *store.directories(0))
+        verify_integrity(store, is_cluster=name == "coded-cluster")
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from tests.compatibility.released import differences, sample_path
 from tests.compatibility.test_coded_stores import verify_everything
-from tests.compatibility.test_service_stores import NOW, run
+from tests.compatibility.test_service_stores import NOW, run, verify_integrity
 from tests.compatibility.test_stores import read, write_more
 from tests.kit.machines.corruptions import catalog_rows
 from tests.kit.waiting import wait_until
@@ -84,15 +84,7 @@ def test_released_store_keeps_its_drive_tolerance_compression_and_rate_limits(na
             "a tolerance of two drives",
             every_s=0.5,
         )
-        if is_cluster:
-            wait_until(
-                lambda: store.cluster_command(0, "check").returncode == 0,
-                "a clean check",
-                every_s=2,
-            )
-        else:
-            store.stop(0)
-            run(store, "check", *store.directories(0))
+        verify_integrity(store, is_cluster=is_cluster)
 
 
 @pytest.mark.parametrize("name", [*map(extended, sample.NAMES)])

@@ -68,6 +68,17 @@ def run(store, *words):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def verify_integrity(store, *, is_cluster):
+    """A cluster is checked while it runs, and may first have to finish repairs. A standalone server is stopped."""
+    if is_cluster:
+        wait_until(
+            lambda: store.cluster_command(0, "check").returncode == 0, "a clean check", every_s=2
+        )
+    else:
+        store.stop(0)
+        run(store, "check", *store.directories(0))
+
+
 # CI starts the clusters of the releases before and after this one.
 @pytest.mark.parametrize(
     "name", [extended(one) if one == "cluster" else one for one in DEPLOYMENTS]
@@ -89,15 +100,7 @@ def test_released_store_keeps_its_data_services(name, tmp_path):
         write_more(store, expected)
         wait_until(lambda: events, "the event that the release could not deliver")
         assert set(events) == {(f"Bearer {sample.WEBHOOK_TOKEN}", "undelivered")}
-        if name == "cluster":
-            wait_until(
-                lambda: store.cluster_command(0, "check").returncode == 0,
-                "a clean check",
-                every_s=2,
-            )
-        else:
-            store.stop(0)
-            run(store, "check", *store.directories(0))
+        verify_integrity(store, is_cluster=name == "cluster")
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,8 @@ from botocore.exceptions import ClientError
 
 from tests.compatibility.released import differences, sample_path
 from tests.compatibility.test_coded_stores import verify_everything
-from tests.compatibility.test_service_stores import NOW, run
+from tests.compatibility.test_service_stores import NOW, run, verify_integrity
 from tests.compatibility.test_stores import read, write_more
-from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_setup_stores as sample
 from tests.samples.write_full_stores import deployment, unpack
@@ -73,15 +72,7 @@ def test_released_store_keeps_its_setup_oidc_key_and_backup_record(name, tmp_pat
         verify_oidc_key(store, expected)
         verify_setup(store, tmp_path)
         write_more(store, expected)
-        if name == "cluster":
-            wait_until(
-                lambda: store.cluster_command(0, "check").returncode == 0,
-                "a clean check",
-                every_s=2,
-            )
-        else:
-            store.stop(0)
-            run(store, "check", *store.directories(0))
+        verify_integrity(store, is_cluster=name == "cluster")
 
 
 @pytest.mark.parametrize("name", [extended("single"), extended("multidrive"), "cluster"])

@@ -12,11 +12,10 @@ from botocore.exceptions import ClientError
 from minio.credentials import LdapIdentityProvider
 
 from tests.compatibility.released import differences, sample_path
-from tests.compatibility.test_service_stores import NOW, run
+from tests.compatibility.test_service_stores import NOW, run, verify_integrity
 from tests.compatibility.test_stores import read, verify_access, write_more
 from tests.kit.clients.iceberg import appending
 from tests.kit.machines.slapd import Slapd, password_of
-from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_snapshot_stores as sample
 from tests.samples.write_full_stores import DEPLOYMENTS, deployment, state_of, unpack
@@ -106,15 +105,7 @@ def test_released_store_keeps_its_snapshots_links_tables_and_mappings(name, tmp_
         store.start_all(options=ldap_options)
         verify_everything(store, expected, expected["state"])
         write_more(store, expected)
-        if name == "cluster":
-            wait_until(
-                lambda: store.cluster_command(0, "check").returncode == 0,
-                "a clean check",
-                every_s=2,
-            )
-        else:
-            store.stop(0)
-            run(store, "check", *store.directories(0))
+        verify_integrity(store, is_cluster=name == "cluster")
 
 
 @pytest.mark.parametrize(
