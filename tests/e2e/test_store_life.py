@@ -11,6 +11,7 @@ from objstore.model.limits import KIB, MIB
 from tests.kit.machines.coded_cluster import BUCKET, CodedCluster, scheme_of
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import CURRENT
+from tests.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.usefixtures("etcd_program")]
 TUNED = TINY | {"objstore.membership.control.etcd_members._LOOK_S": 1.0}
@@ -100,3 +101,29 @@ def test_a_server_that_gets_two_more_nodes_at_once_never_keeps_two_copies(tmp_pa
         cluster.verify()
         assert min(published(cluster, "data") + published(cluster, "metadata")) == 3
         assert "Any one machine can be lost" in cluster.operate("status")
+
+
+def test_a_drain_keeps_the_quorum_while_a_drive_of_the_remaining_node_has_failed(tmp_path):
+    """The two drives of that node are the only replicas in the end, so the last other one must stay until both work."""
+    with CodedCluster(tmp_path, nodes=2, drives=2, tuned=TUNED) as cluster:
+        join(cluster, 0, 1, seeds=(0, 1))
+        cluster.operate("wait", "--balanced", "--timeout", "120")
+        cluster.s3.create_bucket(Bucket=BUCKET)
+        cluster.put(["inline"], KIB)
+        cluster.put(["large"], MIB)
+        drive = next(d for d in cluster.directories(0) if not (d / "cluster/etcd/data").exists())
+        drive.rename(pulled := tmp_path / "pulled")
+        drain = ("--drain", cluster.peer_address(1))
+        wait_until(lambda: f"{drive} is offline" in cluster.operate("plan", *drain), "the warning")
+
+        cluster.operate("drain", cluster.peer_address(1))
+        wait_until(lambda: "no catalog replica can move" in cluster.operate("plan"), "the cause")
+        # Without the guard, the partitions lose their quorum within this wait.
+        assert cluster.ask("wait", "--timeout", "10").returncode == 1
+        cluster.put(["during"], KIB)
+        cluster.verify()
+
+        pulled.rename(drive)
+        cluster.operate("wait")
+        cluster.stop(1)
+        cluster.verify()

@@ -221,8 +221,11 @@ class NodeHost(ReplicaHost):
 
         A leader keeps its role when the drives of its followers fail, but it can commit nothing.
         """
-        online = {*self._stores, *self.remote_in_service()}
+        online = self._all_in_service()
         return tuple(p for p in self._serving if has_majority(self._voters[p].voters, online))
+
+    def _all_in_service(self) -> set[ReplicaId]:
+        return {*self._stores, *self.remote_in_service()}
 
     def _on_running_nodes(self) -> Collection[ReplicaId]:
         voters = {voter for p in self._serving for voter in self._voters[p].voters}
@@ -303,11 +306,15 @@ class NodeHost(ReplicaHost):
         demote_s = timeouts.current.demote_s
         absent = {node for node, since in self._down.items() if self.clock() - since >= demote_s}
         unaligned = set(self.unaligned())
-        for partition in sorted(self._serving if absent else unaligned.intersection(self._serving)):
+        partitions = sorted(self._serving if absent else unaligned.intersection(self._serving))
+        in_service = self._all_in_service() if partitions else ()
+        for partition in partitions:
             wanted, members = self._members.wanted[partition], self._voters[partition]
             demoted = to_demote(members, self._map.node_id_of, absent)
             if partition in unaligned or demoted:
-                offline = self._offline({*wanted, *members.members})
+                # A voter on a failed drive cannot vote either, although its node is up.
+                failed = (voter for voter in members.voters if voter not in in_service)
+                offline = (*self._offline({*wanted, *members.members}), *failed)
                 event = Reconcile(partition, wanted, offline=offline, demoted=demoted)
                 self._serving[partition].post(event)
 
