@@ -23,6 +23,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import (
     ABSENT,
     DRAINED,
+    NEW,
     REMOVED,
     WITNESS,
     NodeRecord,
@@ -219,14 +220,14 @@ async def local_metadata_ring(
 async def cluster_metadata_ring(
     control: ControlStore,
     newest: Ring | None,
-    listed_count: int,
+    listed: Collection[str],
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
     *,
     is_dry_run: bool = False,
 ) -> Ring | None:
     """Compute the next version of the ring that places a cluster's catalog replicas, or return None to keep the current one.
 
-    `newest` is the current ring. `listed_count` is the number of cluster nodes, except those that an operator has removed.
+    `newest` is the current ring. `listed` has the addresses of the cluster's nodes, including those that have not registered yet.
     `change` is applied to each node record first. A dry run does not raise the feature level.
     """
     nodes = {node: change(record) for node, record in (await list_nodes(control)).items()}
@@ -244,9 +245,10 @@ async def cluster_metadata_ring(
     rule = await _replica_rule(control, data_drives, is_dry_run=is_dry_run)
     rule = rule._replace(has_older_nodes=bool(older_nodes(nodes.values())))
     drained = {node for node, record in nodes.items() if record.out == DRAINED}
-    # A drained node that has left the ring never returns as a tiebreaker, so the ring must not wait for it.
-    emptied = () if newest is None else drained - {member.node for member in newest.members}
-    count = listed_count - gateways - len(emptied)
+    # A drained node that has left the ring never returns as a tiebreaker, and a new node may never be admitted.
+    idle = drained | {node for node, one in nodes.items() if one.out == NEW and one.has_drives}
+    outside = () if newest is None else idle - {member.node for member in newest.members}
+    count = _count_remaining(listed, nodes.values()) - gateways - len(outside)
     out = {node for node, record in nodes.items() if record.out}
     is_alone = count_domains(data_drives) == 1 and len(data_drives) >= METADATA_WIDTH
     if newest is not None and is_alone and not rule.has_older_nodes:
@@ -267,6 +269,13 @@ async def cluster_metadata_ring(
         out=out,
         drained=drained,
     )
+
+
+def _count_remaining(listed: Collection[str], records: Collection[NodeRecord]) -> int:
+    """Count the listed nodes that are not removed. A list follows the records with a delay, and always has its own node."""
+    removed = {record.address for record in records if record.out == REMOVED}
+    removed -= {record.address for record in records if record.out != REMOVED}
+    return sum(address not in removed for address in listed)
 
 
 def older_nodes(records: Iterable[NodeRecord]) -> list[NodeRecord]:

@@ -231,6 +231,9 @@ class Node:
     def reaches_etcd(self) -> bool:
         return self.cluster.etcd.is_up and not self.is_cut_from_etcd
 
+    def _addresses(self) -> list[str]:
+        return [self.name, *(peer.address for peer in self.peers)]
+
     def start(self) -> None:
         """Start a new process with the current disk and mirror."""
         cluster, control = self.cluster, self.mirror
@@ -246,7 +249,7 @@ class Node:
         self.availability = AvailabilityMonitor(
             self.map, self.host, self.is_down, lambda: self.poll_time
         )
-        self._duties = self.coordination.finish_bootstrap, publisher(self.peers)
+        self._duties = self.coordination.finish_bootstrap, publisher(self._addresses)
         self.router = Router()
         self.coordination.register(self.router)
         self.availability.register(self.router)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence, Sized
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final
@@ -11,7 +11,7 @@ from typing import Final
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.failure_detector import Health
-from objstore.cluster.nodes import REMOVED, list_nodes
+from objstore.cluster.nodes import list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
@@ -63,7 +63,7 @@ async def open_catalog(
     register_acknowledged(peers.router, node.host, node.transport.leader_commits)
     node.register(peers.router)
     replicas.register(peers.router)
-    jobs = [publisher(peers.others, sites.node_id)]
+    jobs = [publisher(lambda: peers.addresses)]
     await stack.enter_async_context(supervised(partial(node.run, jobs)))
     await node.map.loaded()
     for store in stores:
@@ -101,27 +101,21 @@ async def startup_step(
 
 
 def publisher(
-    others: Sized, own: str = ""
+    addresses: Callable[[], Sequence[str]],
 ) -> Callable[[ControlStore], Coroutine[None, None, None]]:
-    """Return the coordinator job that publishes the metadata ring. `others` is the live list of peers.
-
-    `own` is the ID of this node. It stays the coordinator if it is removed while it runs, but no longer counts.
-    """
-    checked: tuple[int, int] | None = None
+    """Return the coordinator job that publishes the metadata ring. `addresses` lists all nodes, including this one."""
+    checked: tuple[int, Sequence[str]] | None = None
 
     async def publish(control: ControlStore) -> None:
         nonlocal checked
-        inputs = await control.revision(), len(others)
+        inputs = await control.revision(), addresses()
         if inputs == checked:
             return
         if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
             return  # The nodes of the first ring are still creating its replicas.
-        records = (await list_nodes(control)).values()
-        is_removed = any(one.node_id == own and one.out == REMOVED for one in records)
-        listed_count = len(others) if is_removed else 1 + len(others)
 
         async def decide(assume: NodeChange, newest: Ring | None) -> Ring | None:
-            return await cluster_metadata_ring(control, newest, listed_count, assume)
+            return await cluster_metadata_ring(control, newest, addresses(), assume)
 
         await publish_safe_changes(control, METADATA_RINGS, decide)
         checked = inputs

@@ -76,9 +76,8 @@ def require_catalog_quorum(
             stuck.append({removed.node_id})
             continue
         replicas = led[partition].voters if partition in led else newest.homes(partition)
-        voters = [
-            node_of.get(replica, NodeId("")) for replica in replicas
-        ]  # A node may have several.
+        # A node may have several voters.
+        voters = [node_of.get(replica, NodeId("")) for replica in replicas]
         silent = [node for node in voters if node in missing]
         if 2 * len(silent) >= len(voters) and removed.node_id in silent:
             stuck.append(set(silent))
@@ -121,25 +120,12 @@ def change_warnings(before: Rings, after: Rings, offline: Mapping[NodeId, str]) 
         yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."
 
 
-def drive_warnings(planned: Rings, drives: Sequence[KnownDrive]) -> Iterator[str]:
-    """Warn of the failed drives that a planned layout depends on."""
-    failed = [drive for drive in drives if drive.has_failed]
-    receivers = active_drives(planned.data.members)
-    for drive in failed:
-        if drive.slot in receivers:
+def drive_warnings(data_ring: Ring, drives: Sequence[KnownDrive]) -> Iterator[str]:
+    """Warn of the failed drives that a planned data ring depends on."""
+    receivers = active_drives(data_ring.members)
+    for drive in drives:
+        if drive.has_failed and drive.slot in receivers:
             yield f"the rebalance may not finish while drive {drive.name} is offline. {_remedy(drive)}"
-    if planned.catalog and _lacks_quorum(planned.catalog, {drive.drive_id for drive in failed}):
-        yield (
-            "requests can fail after this change, because the catalog needs an offline drive for its quorum. "
-            "Bring the offline drives back or replace them first."
-        )
-
-
-def _lacks_quorum(catalog: Ring, offline: Collection[DriveId]) -> bool:
-    return any(
-        2 * sum(drive in offline for drive in catalog.homes(partition)) >= catalog.width
-        for partition in map(PartitionId, range(catalog.partitions_count))
-    )
 
 
 def catalog_obstacles(catalog: Ring, drives: Sequence[KnownDrive]) -> Iterator[str]:

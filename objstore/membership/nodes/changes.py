@@ -51,7 +51,6 @@ from objstore.membership.nodes.change_risks import (
 from objstore.membership.nodes.progress import (
     ChangeProgress,
     EtcdMembers,
-    count_listed,
     is_shrunk,
     record_shrinking,
     tiebreakers,
@@ -290,7 +289,7 @@ class RingChanges:
         baseline = Rings(reached, None) if later else before
         offline = offline_nodes(records, self._views())
         warnings = await asyncio.to_thread(list, change_warnings(baseline, after, offline))
-        return [*warnings, *drive_warnings(after, self._drives())]
+        return [*warnings, *drive_warnings(after.data, self._drives())]
 
     async def _placement(self, ring: Ring) -> PlacementReport:
         """Without an answer from etcd, the report leaves out the zones of its members."""
@@ -370,8 +369,8 @@ class RingChanges:
         """Return the next metadata ring if it waits for a node that is joining. The coordinator publishes any other."""
         if await self._control.get(FOUNDED) is None:
             return None
-        listed_count = count_listed(self._views(), (await list_nodes(self._control)).values())
-        wanted = await cluster_metadata_ring(self._control, newest, listed_count)
+        listed = [view.address for view in self._views()]
+        wanted = await cluster_metadata_ring(self._control, newest, listed)
         if wanted is None or not await is_postponed(self._control, METADATA_RINGS, newest, wanted):
             return None
         return wanted

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 
 from objstore.cluster.control.keys import SHRUNK_KEY
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, list_nodes
+from objstore.cluster.nodes import DRAINED, NodeRecord, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring, older_nodes
 from objstore.cluster.rings import (
@@ -38,7 +38,6 @@ __all__ = [
     "ChangeProgress",
     "EtcdMembers",
     "Progress",
-    "count_listed",
     "is_shrunk",
     "partitions_left",
     "record_shrinking",
@@ -99,10 +98,9 @@ class ChangeProgress:
         data = await wanted_ring(self.control, current.data, RingChange(node=change))
         catalog = None
         if current.catalog is not None:
-            records = map(change, (await list_nodes(self.control)).values())
-            listed_count = count_listed(self.views(), records)
+            listed = [view.address for view in self.views()]
             catalog = await cluster_metadata_ring(
-                self.control, current.catalog, listed_count, change, is_dry_run=True
+                self.control, current.catalog, listed, change, is_dry_run=True
             )
         return Rings(data or current.data, catalog or current.catalog)
 
@@ -163,12 +161,6 @@ class ChangeProgress:
             return drained
         leaving = [address for address in drained if address in members]
         return leaving if has_one_node or 2 * len(leaving) >= len(members) else []
-
-
-def count_listed(views: Sequence[NodeView], records: Iterable[NodeRecord]) -> int:
-    """Count the nodes of the cluster, including those that have not registered yet, but not those that are removed."""
-    removed = {record.node_id for record in records if record.out == REMOVED}
-    return sum(view.node_id not in removed for view in views)
 
 
 def partitions_left(

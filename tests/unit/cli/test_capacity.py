@@ -112,7 +112,8 @@ def test_each_choice_is_what_a_store_reports(layout, tmp_path):
             await control.put(BALANCED_RING, b"%d" % rings.version)
             limits = (await handler.report()).no_data_loss
             if len(nodes) > 1:
-                catalog = await cluster_metadata_ring(control, None, len(nodes))
+                listed = [f"n{number}:1" for number in range(len(nodes))]
+                catalog = await cluster_metadata_ring(control, None, listed)
                 protection = protection_of(rings.current, catalog.width)
                 assert choice["protection"] == msgspec.to_builtins(protection)
                 assert protection.drives_without_loss == min(limits.drives.count, catalog.width - 1)

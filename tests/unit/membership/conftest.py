@@ -19,6 +19,10 @@ def address_of(number):
     return f"10.0.0.{number}:1"
 
 
+def addresses(count):
+    return [address_of(number) for number in range(count)]
+
+
 async def add_node(control, number, **about):
     """Record one more node and its drive."""
     drive, node = DriveId(f"d{number}"), NodeId(f"n{number}")

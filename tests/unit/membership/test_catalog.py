@@ -11,7 +11,7 @@ from objstore.cluster.rings import METADATA_RINGS, read_rings
 from objstore.membership.local.catalog import publisher, startup_step
 from objstore.metadata.nodes.bootstrap import FOUNDED, FOUNDERS
 from objstore.placement import Member, assign
-from tests.unit.membership.conftest import add_node
+from tests.unit.membership.conftest import add_node, addresses
 
 
 def members(*nodes):
@@ -53,7 +53,7 @@ def test_a_node_of_a_new_cluster_names_the_nodes_that_it_waits_for(play):
         *present, late = (await list_nodes(control)).values()
         peers = [SimpleNamespace(address=address) for address in (late.address, "unseen:9100")]
         assert "for unseen:9100 to create" in await startup_step(control, None, peers)
-        await publisher(peers)(control)
+        await publisher(lambda: addresses(3))(control)
         ring = (await read_rings(control, METADATA_RINGS))[1]
         for record in present:
             await control.put(FOUNDERS + record.node_id, b"1")
@@ -81,7 +81,7 @@ def test_no_other_ring_follows_before_the_first_one_has_its_replicas(play):
     """A node that founds by the second one would not know who votes beside it."""
 
     async def scenario(control):
-        publish = publisher(["b", "c"])
+        publish = publisher(lambda: addresses(3))
         await publish(control)
         await add_node(control, 3)
         await publish(control)

@@ -22,7 +22,7 @@ from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings, read_rings
 from objstore.replication.publishing import publish_ring
-from tests.unit.membership.conftest import add_node, address_of
+from tests.unit.membership.conftest import add_node, address_of, addresses
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
 
@@ -275,7 +275,7 @@ def test_the_pace_is_kept_for_whoever_moves(play) -> None:
 def test_a_node_that_a_partition_needs_for_its_quorum_is_not_removed(play) -> None:
     async def scenario(control):
         await publish_ring(
-            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed_count=5)
+            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed=addresses(5))
         )
         remove, before = ChangeRequest(drain="n4", is_gone=True), await control.revision()
         with pytest.raises(InvalidArgument, match=r"recover --without \S+3:1 --without \S+4:1"):
@@ -307,7 +307,7 @@ async def add_drives(control, count):
 
 
 async def settle(control):
-    decide = partial(cluster_metadata_ring, control, listed_count=2)
+    decide = partial(cluster_metadata_ring, control, listed=addresses(2))
     await publish_ring(control, METADATA_RINGS, decide)
     await control.put(BALANCED_RING, b"%d" % (await read_rings(control)).version)
 
@@ -327,8 +327,8 @@ def failed_drive(number):
     )
 
 
-@pytest.mark.parametrize(("count", "stops_requests"), [(4, False), (2, True)])
-def test_a_drain_names_a_failed_drive_of_the_remaining_node(play, count, stops_requests) -> None:
+@pytest.mark.parametrize("count", [4, 2])
+def test_a_drain_names_a_failed_drive_of_the_remaining_node(play, count) -> None:
     async def scenario(control):
         await add_drives(control, count)
         reports = partial(asyncio.sleep, 0, {})
@@ -345,7 +345,6 @@ def test_a_drain_names_a_failed_drive_of_the_remaining_node(play, count, stops_r
             text = "\n".join((await ask(ChangeRequest(drain="n1", is_trial=is_trial))).warnings)
             assert "may not finish while drive 10.0.0.0:1 /d is offline" in text
             assert "10.0.0.1:1" not in text
-            assert ("requests can fail" in text) == stops_requests
         await settle(control)
         _, stalled = (await ask(ChangeRequest(is_trial=True))).unfinished
         assert "move to drive 10.0.0.0:1 /d" in stalled

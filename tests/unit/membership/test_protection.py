@@ -35,8 +35,8 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.objects import Scheme
 from objstore.placement import assign
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
-from objstore.replication.publishing import publish_ring
-from tests.unit.membership.conftest import address_of
+from objstore.replication.publishing import publish_ring, publish_safe_changes
+from tests.unit.membership.conftest import address_of, addresses
 from tests.unit.membership.test_changes import STORED_BYTES, changes
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
@@ -62,9 +62,12 @@ async def large_scheme(control):
 
 async def place_catalog(control):
     """Publish the metadata ring as the coordinator does, and return it."""
-    count = sum(record.out != REMOVED for record in (await list_nodes(control)).values())
-    decide = partial(cluster_metadata_ring, control, listed_count=count)
-    await publish_ring(control, METADATA_RINGS, decide)
+    listed = [record.address for record in (await list_nodes(control)).values()]
+
+    async def decide(assume, newest):
+        return await cluster_metadata_ring(control, newest, listed, assume)
+
+    await publish_safe_changes(control, METADATA_RINGS, decide)
     return await newest_ring(control, METADATA_RINGS)
 
 
@@ -166,6 +169,7 @@ def test_the_data_skips_two_copies_while_a_third_node_is_joining(play):
 
 def test_an_operator_can_go_on_without_a_node_that_does_not_join(play):
     async def scenario(control):
+        await control.put(FOUNDED, b"1")
         await add_node(control, 2, 1, NEW)
         await add_node(control, 1, 1)
         handler = changes(control, count=3)
@@ -173,6 +177,7 @@ def test_an_operator_can_go_on_without_a_node_that_does_not_join(play):
         assert await large_scheme(control) == Scheme(2, 2)
         await handler.carry_out(ChangeRequest(add="n1"))
         assert await large_scheme(control) == Scheme(1, 1)
+        assert replicas_by_node(await newest_ring(control, METADATA_RINGS)) == {"n0": 1, "n1": 1}
 
     play(scenario, 4)
 
@@ -191,7 +196,7 @@ def test_the_catalog_waits_for_a_joining_node_although_the_data_does_not(play, i
             await add_node(control, number, 1)
         assert await large_scheme(control) == Scheme(1, 2)
         await write_mark(control, "n0-d5", RETIRED)
-        coordinate = publisher(["n1", "n2", "n3"])
+        coordinate = publisher(lambda: addresses(4))
         await coordinate(control)
         waiting = await newest_ring(control, METADATA_RINGS)
         assert replicas_by_node(waiting) == {"n0": 5}
@@ -355,8 +360,8 @@ def test_a_drain_to_two_nodes_builds_their_final_catalog_replicas_before_the_rem
         drained = await place_catalog(control)
         assert replicas_by_node(drained) == {"n0": 2, "n1": 2, "n2": 1}
         await set_out(control, "n2", REMOVED)
-        # The coordinator's list of peers may still have the removed node.
-        assert await cluster_metadata_ring(control, drained, listed_count=3) is None
+        # The ring waits for a listed node that has not registered yet.
+        assert await cluster_metadata_ring(control, drained, listed=addresses(4)) is None
         assert replicas_by_node(await place_catalog(control)) == {"n0": 2, "n1": 2}
 
     play(scenario, 2, 4, 3)
@@ -373,14 +378,23 @@ def test_a_removed_tiebreaker_leaves_the_catalog_although_another_drained_node_i
     play(scenario, 1, 1, 1, 1)
 
 
-def test_a_removed_coordinator_takes_its_own_replicas_out_of_the_ring(play):
+def test_a_removed_node_leaves_the_ring_although_the_coordinator_still_lists_it(play):
     async def scenario(control):
         await control.put(FOUNDED, b"1")
         await set_out(control, "n2", REMOVED)
-        await publisher(["n0", "n1"], own="n2")(control)
+        await publisher(lambda: addresses(3))(control)
         assert replicas_by_node(await newest_ring(control, METADATA_RINGS)) == {"n0": 1, "n1": 1}
 
     play(scenario, 1, 1, 1)
+
+
+def test_a_spare_node_does_not_keep_a_removed_one_in_the_catalog(play):
+    async def scenario(control):
+        await add_node(control, 3, 3, NEW)
+        await set_out(control, "n0", REMOVED)
+        assert replicas_by_node(await place_catalog(control)) == {"n1": 2, "n2": 2}
+
+    play(scenario, 3, 3, 3)
 
 
 def test_a_drain_is_unfinished_while_drained_nodes_have_half_of_the_etcd_members(play):

@@ -29,7 +29,7 @@ from objstore.replication.publishing import publish_ring
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.router_client import RouterClient, router_with
-from tests.unit.membership.conftest import add_node
+from tests.unit.membership.conftest import add_node, addresses
 
 ANY_ONE = "Any one machine can be lost."
 
@@ -67,7 +67,7 @@ class Cluster:
         self.verdicts = RedundancyHandler(self.tolerance, no_etcd_missing)
 
     async def collect(self):
-        build = partial(cluster_metadata_ring, self.control, listed_count=len(self.cut))
+        build = partial(cluster_metadata_ring, self.control, listed=addresses(len(self.cut)))
         if (ring := await newest_ring(self.control, METADATA_RINGS)) is None:
             (ring,) = (await publish_ring(self.control, METADATA_RINGS, build)).values()
         homes = {p: ring.homes(p) for p in range(ring.partitions_count)}

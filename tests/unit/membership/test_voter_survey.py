@@ -14,6 +14,7 @@ from objstore.membership.health.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.placement import METADATA_PARTITIONS
 from objstore.replication.publishing import publish_ring
+from tests.unit.membership.conftest import addresses
 
 DRIVES = ("d0", "d1", "d2")
 
@@ -39,7 +40,7 @@ def survey(control, *, unreported=(), down=()):
 def test_a_leadership_transfer_is_not_reported_as_a_failure(play):
     async def scenario(control):
         await publish_ring(
-            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed_count=3)
+            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed=addresses(3))
         )
         assert (await survey(control, unreported=[7, 8])).voters == (await survey(control)).voters
 

@@ -67,7 +67,7 @@ class Cluster:
     async def rings(self):
         """Publish as the coordinator does, and return the data ring and the metadata ring."""
         await DataRingJob(self.control).work()
-        listed = sum(record.out != REMOVED for record in (await list_nodes(self.control)).values())
+        listed = [record.address for record in (await list_nodes(self.control)).values()]
         await publish_ring(
             self.control,
             METADATA_RINGS,
