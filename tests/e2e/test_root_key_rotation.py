@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 import shutil
+import signal
+import socket
 import tomllib
 import urllib.error
+from contextlib import suppress
 
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from tests.kit.machines import mixed_cluster
+from tests.kit.machines.faulty_proxy import FaultyProxy
+from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import (
     CURRENT,
@@ -20,6 +25,7 @@ from tests.kit.machines.mixed_cluster import (
     extract_release,
     http_get,
 )
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 FILE = "root-keys.toml"
@@ -130,6 +136,56 @@ def test_rotation_ends_everything_that_depends_on_the_old_keys(tmp_path, generat
         assert command(store, "setup", "export").returncode == 0
         back = command(store, "root-key", "rotate", "--access-key", old[0], "--secret-key", old[1])
         assert (back.returncode, "have been revoked" in back.stderr) == (1, True)
+
+
+class RotationProxy(FaultyProxy):
+    """Passes a rotation on to the server, and holds its response back. `client` is then the command's connection."""
+
+    client = None
+
+    def _serve(self, client, *_):
+        with suppress(OSError):
+            if b"root-keys/rotate" not in client.recv(1024, socket.MSG_PEEK):
+                return super()._serve(client)
+            with socket.create_connection(("127.0.0.1", self._port)) as server:
+                self.client = client
+                self._forward(client, server, bytearray())
+        return None
+
+
+@pytest.mark.parametrize(
+    ("response", "exit_code"),
+    [
+        (None, -9),
+        (b"", 2),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{", 2),
+        (b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n", 1),
+    ],
+    ids=["killed", "no-response", "half-a-response", "proxy-error"],
+)
+def test_an_interrupted_rotation_says_where_the_keys_are(
+    tmp_path, generated_keys, response, exit_code
+):
+    with MixedCluster(tmp_path, nodes=1, tuned=TINY) as store:
+        store.start_all()
+        (directory,) = store.directories(0)
+        old, log = pair_in(directory), tmp_path / "command.log"
+        with RotationProxy(store.url(0), 0) as proxy:
+            words = ["root-key", "rotate", "--data", directory, "--url", proxy.endpoint_url]
+            process = fork_program(words, mixed_cluster.node_environment(CURRENT), log)
+            wait_until(lambda: pair_in(directory) != old, log.read_text)
+            if response is None:
+                process.send_signal(signal.SIGKILL)
+            else:
+                proxy.client.sendall(response)
+                with suppress(OSError):  # A complete response has ended the connection.
+                    proxy.client.shutdown(socket.SHUT_RDWR)
+            assert process.wait(60) == exit_code, log.read_text()
+        assert FILE in log.read_text().splitlines()[-1]
+        assert ("try the old keys" in log.read_text()) == (response is not None)
+        store.kill(0)
+        store.start_all()
+        assert (accepts(store, old), accepts(store, pair_in(directory))) == (False, True)
 
 
 def test_a_drive_that_missed_the_rotation_does_not_undo_it(tmp_path, generated_keys):

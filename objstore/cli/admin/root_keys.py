@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from http.client import HTTPException
 from typing import BinaryIO, Final
 
 from objstore.cli.admin import api
@@ -11,11 +12,24 @@ from objstore.cli.confirmation import confirm, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import command_group
 from objstore.cli.output import echo, echo_response, with_store
+from objstore.model.startup import StartupError
 
 __all__ = ["root_key"]
 
 _TIMEOUT_S: Final = 90.0
 """A rotation waits until the lease of an unreachable node has ended."""
+_UNKNOWN_OUTCOME: Final = frozenset(
+    {"ServiceUnavailable", "InternalError", "500", "502", "503", "504"}
+)
+"""The numbers are responses of a proxy."""
+_INTERRUPTED: Final = (
+    "Replacing the root keys. If this command is interrupted and the old keys stop working, "
+    "the new ones are in root-keys.toml in the server's data directories."
+)
+_FIND_KEYS: Final = (
+    "start the server if it has stopped, and try the old keys. If it accepts them, repeat the command. "
+    "If it rejects them, the new keys are in root-keys.toml in its data directories"
+)
 _STOPPED: Final = (
     "The server is stopped. If its settings have root keys that this command was not given, they still apply: "
     "repeat the command with those settings."
@@ -53,10 +67,14 @@ async def rotate(
         "access_key": chosen.get("AccessKeyId", ""),
         "secret_key": chosen.get("SecretAccessKey", ""),
     }
+    echo(_INTERRUPTED, err=True)  # A command that is killed cannot say it afterwards.
     try:
         result = await client.api("POST", "root-keys/rotate", request, timeout_s=_TIMEOUT_S)
     except RequestError as error:
         raise _explained(error) from error
+    except (OSError, HTTPException) as error:
+        cause = f"the server stopped responding, and may have replaced the keys: {error}"
+        raise StartupError(cause, next_step=_FIND_KEYS) from error
     client.use_keys(result["access_key"], result["secret_key"])
     lines = [f"Access key    {result['access_key']}"]
     if chosen:
@@ -77,7 +95,7 @@ def _explained(error: RequestError) -> RequestError:
         return RequestError(
             error.code, "This server's release cannot rotate the root keys. Upgrade it."
         )
-    if error.code == "ServiceUnavailable":
-        step = "The keys may have been replaced: see root-keys.toml, and repeat the command."
+    if error.code in _UNKNOWN_OUTCOME:
+        step = f"The keys may have been replaced. To find out, {_FIND_KEYS}."
         return RequestError(error.code, f"{error} {step}")
     return RequestError(error.code, str(error))
