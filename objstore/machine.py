@@ -13,7 +13,7 @@ Linux are made only in this module. `LACKING`, set at process start, lists what 
     O_DIRECT           bodies are written through the page cache
     large pages        ordinary pages
     SIOCOUTQ           a slow download shows progress only when its socket becomes writable
-    /proc              open files are not counted
+    /proc              open files are not counted, and a worker is replaced only when its exit is complete
     close_range        starting a child process waits for a hung FUSE or network filesystem
     more threads       work waits for the existing threads (`ThreadPool`)
 
@@ -30,6 +30,7 @@ import mmap
 import os
 import resource
 import select
+import signal
 import socket
 import struct
 import sys
@@ -56,6 +57,7 @@ __all__ = [
     "has_hung_up",
     "has_seccomp",
     "is_copy_on_write",
+    "is_exiting",
     "is_linux",
     "is_locked_by_others",
     "limit_unsent_bytes",
@@ -244,6 +246,19 @@ def release_ports(child: int) -> None:
                     with socket.socket(fileno=copy) as end:
                         if end.proto == socket.IPPROTO_TCP:
                             end.shutdown(socket.SHUT_RDWR)
+
+
+def is_exiting(pid: int) -> bool:
+    """Return whether a process has been killed or has released its memory. A hung drive can keep it from completing its exit."""
+    try:
+        lines = Path(f"/proc/{pid}/status").read_bytes().splitlines()
+    except OSError:
+        return False
+    status = {name: value for name, _, value in (line.partition(b":") for line in lines)}
+    if b"ShdPnd" not in status:  # Not Linux's format.
+        return False
+    is_killed = int(status[b"ShdPnd"], 16) & (1 << (signal.SIGKILL - 1))
+    return bool(is_killed) or b"VmSize" not in status
 
 
 def separate_descriptors(*, keep: int) -> None:

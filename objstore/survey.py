@@ -7,6 +7,7 @@ on a thread of its own. Until a late thread returns, `hangs` is true for everyth
   path, on which file operations raise `TimeoutError` at once. `responding` filters such paths out.
 * Any other path, such as a sibling of a data directory or a path from a stored record, must pass `reachable` before its use.
 * A drive can also begin to hang after its test. A server therefore runs blocking steps in `attempt` or `on_responding`.
+* A worker process gets its directories from the main process, and opens them in `attempt_untested`.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from objstore.lazy_imports import load
 __all__ = [
     "HANGS",
     "attempt",
+    "attempt_untested",
     "await_filesystem",
     "await_server",
     "guarded",
@@ -146,6 +148,12 @@ def leaving_out(directories: Iterable[Path]) -> Iterator[None]:
 def attempt(path: Path, work: Callable[[], T], undo: Callable[[T], object] = id) -> T:
     """Run blocking work on a path. Raise `TimeoutError` if its drive hangs; `undo` then gets the late result."""
     return _attempt([path], work, undo)
+
+
+def attempt_untested(directory: Path, work: Callable[[], T], undo: Callable[[T], object]) -> T:
+    """Like `attempt`, for a data directory that this process has not tested and can always do without."""
+    survey([directory], needed=0, test=await_filesystem)
+    return attempt(directory, work, undo)
 
 
 def on_responding(directories: Sequence[Path], work: Callable[[list[Path]], T]) -> T:

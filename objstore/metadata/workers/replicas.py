@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +34,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull, 
 from objstore.model.names import PartitionId
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import Words
+from objstore.survey import attempt_untested
 
 __all__ = ["WorkerReplicas", "WorkerStore"]
 
@@ -141,8 +143,9 @@ class WorkerReplicas:
             self._open[number] = self._hanging.pop(number)
 
     async def _add(self, file: ServedFile) -> None:
+        directory, work = Path(file.path).parent, partial(_open, file)
         try:
-            reader = await asyncio.to_thread(_open, file)
+            reader = await asyncio.to_thread(attempt_untested, directory, work, CatalogReader.close)
         except (apsw.Error, ObjstoreError, OSError):
             return  # the next request retries, until the main process detects that the file is lost
         self._open[file.number] = WorkerStore(file.number, reader, self._writer)

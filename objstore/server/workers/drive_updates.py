@@ -30,6 +30,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
 from objstore.storage.verdict import DriveReport
+from objstore.survey import attempt_untested
 from objstore.tasks import Changes, Pacer, supervise
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
@@ -114,9 +115,11 @@ class FollowedDirectories:
             drive.close()
 
     async def _open(self, site: PublishedDirectory) -> None:
+        directory = Path(site.directory)
+        join = partial(self._join, directory)
         try:
-            drive = await asyncio.to_thread(self._join, Path(site.directory))
-        except DriveUnavailable as error:
+            drive = await asyncio.to_thread(attempt_untested, directory, join, PosixDrive.close)
+        except (DriveUnavailable, TimeoutError) as error:
             self._put(site, OfflineDrive(site.slot, str(error)))
             del self._known[site.slot]
             return

@@ -14,7 +14,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
 from time import monotonic
@@ -22,6 +22,7 @@ from typing import Final
 
 import structlog
 
+from objstore import machine
 from objstore.child import Child
 from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
@@ -34,7 +35,7 @@ from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
 from objstore.server.workers.program import replacement
-from objstore.tasks import Changes, wait_for_event
+from objstore.tasks import Changes, until_tick, wait_for_event
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 
@@ -48,6 +49,7 @@ PAUSE_S: Final = 0.2
 PAUSE_S_MAX: Final = 60.0
 REPLACED_S: Final = 10.0
 """The interval of checks of a replaced program, which the operator may restore."""
+_EXIT_POLL_S: Final = 2.0
 
 _log = structlog.get_logger("objstore.workers")
 
@@ -134,8 +136,12 @@ class WorkerSupervisor:
             self._process.kill()
 
     async def exited(self) -> None:
-        if self._process is not None:
-            await self._process.wait()
+        """Wait until the process has exited, or until a hung drive blocks its exit. It runs no more code in either case."""
+        process = self._process
+        while process is not None and not await _exits(process, until_tick(_EXIT_POLL_S)):
+            if machine.is_exiting(process.pid):
+                await _exits(process, _EXIT_POLL_S)
+                return
 
     async def _is_replaced(self) -> bool:
         """Return whether the program was replaced. If it was, wait before returning."""
@@ -172,7 +178,7 @@ class WorkerSupervisor:
             if self._stopping.is_set():
                 self.kill()
             await self._serve(ours, start, process.pid, lambda: balancer.add(channel))
-            return str(await process.wait())
+            return "blocked in its exit" if process.returncode is None else str(process.returncode)
 
     async def _serve(
         self, link: socket.socket, start: int, pid: int, on_serving: Callable[[], None]
@@ -213,6 +219,14 @@ class WorkerSupervisor:
                 await self.exited()
         except ObjstoreError:
             self.kill()
+            await self.exited()
+
+
+async def _exits(process: Child, timeout_s: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await process.wait()
+    return process.returncode is not None
 
 
 def _numbered(assignment: Assignment, start: int) -> Assignment:
