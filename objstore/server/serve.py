@@ -8,8 +8,8 @@ Shutdown order: fail the readiness check (for a while, if load balancers need it
 within the deadline, close the node. Closing the server's terminal starts the same shutdown. A second signal exits immediately,
 which loses no acknowledged data.
 
-Exit codes: 0 clean shutdown, also during startup; 1 requests were aborted at the drain deadline; 2 startup error; 128+n immediate
-exit on the second signal n.
+Exit codes: 0 clean shutdown, also during startup; 1 requests were aborted at the drain deadline, or the event loop was
+blocked; 2 startup error; 128+n immediate exit on the second signal n.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ from objstore.scheduling.memory import BUDGET
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
+from objstore.server.http.blocked import reject_waiting
 from objstore.server.http.certificate_watch import reload_certificate, see_files, watch_files
 from objstore.server.http.listener import AsgiApp, Listener
 from objstore.server.http.startup_gate import StartupGate
@@ -61,6 +62,7 @@ from objstore.server.process.memory_plan import plan_memory
 from objstore.server.process.resource_limits import limit_notices, require_threads
 from objstore.server.process.signals import (
     EXIT_IN_ORDER,
+    EXIT_REQUESTS_CUT,
     ShutdownSignals,
     abandon_blocked_threads,
     leave_hung_drives,
@@ -74,8 +76,6 @@ if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["OpenNode", "ServedNode", "run"]
-
-EXIT_REQUESTS_CUT = 1
 
 _PRELOAD_DELAY_S: Final = 3.0
 """Keeps 0.5 seconds of imports from competing with the first requests and with starting workers."""
@@ -196,7 +196,7 @@ async def _serve(
         supervisor.say_ready()
         await _preload(metrics, node.console if console.address else None)
 
-    with (signals := ShutdownSignals()).heard(reload):
+    with (signals := ShutdownSignals()).heard(reload, partial(reject_waiting, sockets, tls)):
         await listener.start(sockets)
         try:
             async with AsyncExitStack() as stack:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import urllib.error
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 
+from objstore.cli.healthcheck import ask_readiness
 from objstore.storage.posix_drive import is_served
 from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.layouts import SMALL
@@ -227,6 +231,71 @@ def test_a_server_is_not_ready_while_most_of_its_drives_hang(tmp_path):
                 wait_until(lambda: not is_ready(), server.log_tails)
             wait_until(is_ready, server.log_tails)
             check_all(server, bodies)
+
+
+@pytest.mark.parametrize("is_offline", [False, extended(True)])
+def test_a_killed_worker_is_replaced_while_a_drive_hangs(tmp_path, is_offline):
+    """The old process cannot complete its exit, and the new one cannot open the drive."""
+
+    def workers():
+        return [int(pid) for pid in re.findall(r"worker_serves.*pid=(\d+)", server.log(0))]
+
+    volumes, point = make_volumes(tmp_path, imports=False, is_parent=True)
+    with pausable_mount(point) as mount, Server(tmp_path, volumes, workers=2) as server:
+        server.start_all()
+        bodies = write(server, "before")
+        with mount.paused():
+            if is_offline:
+                wait_for_offline_drives(server, 1)
+            count = wait_until(lambda: len(workers()))
+            os.kill(workers()[-1], signal.SIGKILL)
+            wait_until(lambda: len(workers()) > count, server.log_tails)
+            for number in range(4):  # New connections reach each process.
+                bodies |= write(server, f"hung-{number}")
+                check_all(server, bodies)
+        wait_for_offline_drives(server, 0)
+        for number in range(4):
+            bodies |= write(server, f"after-{number}")
+            check_all(server, bodies)
+        assert len(workers()) == count + 1, server.log(0)
+        server.stop(0)
+        assert "Traceback" not in server.log(0)
+
+
+@pytest.mark.parametrize("workers", [1, extended(2)])
+def test_a_server_that_its_only_drive_blocks_rejects_requests_and_shuts_down(tmp_path, workers):
+    def upload():
+        """An upload uses the catalog's drive on the event loop."""
+        client = server.client(0)
+        return uploads.submit(client.put_object, Bucket="files", Key="held", Body=b"held")
+
+    with (
+        ThreadPoolExecutor() as uploads,
+        pausable_mount(tmp_path / "mnt") as mount,
+        Server(tmp_path, [mount.point], workers=workers) as server,
+    ):
+        server.start_all()
+        bodies = write(server, "before")
+        with mount.paused():
+            held = upload()
+            wait_until(lambda: "server_blocked" in server.log(0), server.log_tails)
+            assert "not ready: 503" in ask_readiness(server.url(0), timeout_s=60)[1]
+            with pytest.raises(ClientError, match="ServiceUnavailable"):
+                check_all(server, bodies)
+        held.result()
+        server.wait_ready(0)
+        check_all(server, bodies | {"held": b"held"})
+
+        bodies |= write(server, "between")
+        with mount.paused():
+            upload()
+            wait_until(lambda: "timed out" in ask_readiness(server.url(0), timeout_s=2)[1])
+            server.processes[0].send_signal(signal.SIGTERM)
+            wait_until(lambda: has_begun_to_exit(server.processes[0].pid), server.log_tails)
+        assert server.processes.pop(0).wait(60) == 1
+        server.start_all()
+        check_all(server, bodies)
+        assert "Traceback" not in server.log(0)
 
 
 def test_an_import_does_not_begin_without_a_hung_volume(tmp_path):

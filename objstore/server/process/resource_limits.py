@@ -31,7 +31,7 @@ _OWN_GROUPS: Final = Path("/proc/self/cgroup")
 _MEMINFO: Final = Path("/proc/meminfo")
 _UNLIMITED: Final = 1 << 50
 """For no limit, cgroup v1 has -1 or a number above this one, and cgroup v2 has `max`."""
-THREADS_ALONE: Final = 4
+THREADS_ALONE: Final = 5
 """The threads that every process needs."""
 THREADS_A_DIRECTORY: Final = 4
 """The threads of a drive, its databases and its monitor."""

@@ -2,7 +2,7 @@
 
 The first SIGTERM or SIGINT starts a graceful shutdown, and a second one exits immediately. SIGHUP triggers a reload, or a
 graceful shutdown if the server's terminal was closed. In that case both the shell and the kernel send it, so a second SIGHUP has
-no further effect.
+no further effect. If the event loop stays blocked for `hung_s`, a shutdown ends the process without it.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import os
 import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from contextvars import copy_context
 from pathlib import Path
 from threading import Timer
 from typing import Final
@@ -21,17 +22,26 @@ import structlog
 from objstore import timeouts
 from objstore.child import kill_children
 from objstore.server.process.terminal import StartTerminal
+from objstore.server.process.watchdog import Watchdog
 from objstore.survey import is_late, log_late_directories, responding, survey
 
-__all__ = ["EXIT_IN_ORDER", "ShutdownSignals", "abandon_blocked_threads", "leave_hung_drives"]
+__all__ = [
+    "EXIT_IN_ORDER",
+    "EXIT_REQUESTS_CUT",
+    "ShutdownSignals",
+    "abandon_blocked_threads",
+    "leave_hung_drives",
+]
 
 EXIT_IN_ORDER: Final = 0
+EXIT_REQUESTS_CUT: Final = 1
 UNDO_S: Final = 5.0
 """What a start may take to undo itself: a directory that hangs must not keep the process."""
 _POLL_S: Final = 0.1
 _FLUSH_S: Final = 1.0
 """The time for writing the last lines of the log."""
 _SIGNALLED: Final = 128
+_HANDLED: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 _log = structlog.get_logger("objstore.serve")
 
@@ -70,6 +80,8 @@ class ShutdownSignals:
 
     def __init__(self) -> None:
         self.asked = asyncio.Event()
+        self._is_ending = False
+        """Like `asked`, but also set while the event loop is blocked."""
         self._start = asyncio.current_task()
 
     def has_started(self) -> None:
@@ -77,8 +89,10 @@ class ShutdownSignals:
         self._start = None
 
     @contextmanager
-    def heard(self, reload: Callable[[], None]) -> Iterator[None]:
-        """Answer signals for the length of the block."""
+    def heard(
+        self, reload: Callable[[], None], reject_requests: Callable[[], None]
+    ) -> Iterator[None]:
+        """Handle signals during the block. While the event loop is blocked, a thread calls `reject_requests` repeatedly."""
         loop = asyncio.get_running_loop()
         terminal = StartTerminal()
 
@@ -88,24 +102,32 @@ class ShutdownSignals:
             else:
                 reload()
 
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._end, number)
-        loop.add_signal_handler(signal.SIGHUP, hang_up)
-        try:
-            yield
-        finally:
-            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-                loop.remove_signal_handler(number)
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # what is left to tidy up is tidied up
+        def on_signal(number: int) -> None:
+            if number == signal.SIGHUP:
+                loop.call_soon_threadsafe(hang_up, context=context)
+            elif self._is_ending:
+                os._exit(_SIGNALLED + number)  # every acknowledged write is durable already
+            else:
+                self._is_ending = True
+                loop.call_soon_threadsafe(self._ask, context=context)
 
-    def _end(self, number: int) -> None:
-        if self.asked.is_set():
-            os._exit(_SIGNALLED + number)  # every acknowledged write is durable already
-        self._ask()
+        def while_blocked() -> None:
+            if self._is_ending:
+                kill_children()
+                os._exit(EXIT_REQUESTS_CUT)
+            reject_requests()
+
+        context = copy_context()
+        try:
+            with Watchdog(_HANDLED, on_signal, while_blocked).running():
+                yield
+        finally:
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # what is left to tidy up is tidied up
 
     def _ask(self) -> None:
         if self.asked.is_set():
             return
+        self._is_ending = True
         self.asked.set()
         if self._start is not None:
             _log.info("start_given_up")

@@ -45,6 +45,6 @@ def test_a_start_without_enough_threads_is_refused(allow):
     """It ended in a traceback in the middle of its work."""
     allow(30)
     require_threads(3)
-    with pytest.raises(StartupError, match="only 14 threads, and needs 16") as told:
+    with pytest.raises(StartupError, match="only 13 threads, and needs 17") as told:
         require_threads(3)
     assert "--pids-limit" in told.value.next_step
