@@ -20,7 +20,7 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.drive_marks import Marks
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.nodes import NodeRecord, list_nodes
+from objstore.cluster.nodes import NEW, NodeRecord, list_nodes
 from objstore.cluster.ring_builder import DataMembers, data_members, next_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
@@ -40,7 +40,7 @@ from objstore.cluster.tolerance import (
 )
 from objstore.model.errors import RingUnknown
 from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE
-from objstore.model.names import DriveId, PartitionId
+from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme
 from objstore.placement import (
     DATA_PARTITIONS,
@@ -227,7 +227,8 @@ async def _next_ring(
     ring = await _next_tables(control, newest, drives, change) or newest
     if ring is None:
         return None
-    expected = _expected_drives(ring)
+    records = map(change.node, (await list_nodes(control)).values())
+    expected = _expected_drives(ring, {record.node_id for record in records if record.out == NEW})
     drive_tolerance = change.drive_tolerance or await drive_tolerance_for(control, expected)
     ring = replace(ring, drive_tolerance=drive_tolerance if can_lose_two_drives(expected) else 1)
     if newest is not None and ring.version == newest.version:
@@ -235,14 +236,15 @@ async def _next_ring(
     return ring
 
 
-def _expected_drives(ring: Ring) -> list[Member]:
+def _expected_drives(ring: Ring, waiting: Collection[NodeId]) -> list[Member]:
     """Return the drives that count for the drive tolerance.
 
     Drives that are marked out count, or a failure could take parity from small objects. But if one node stores all data, only
-    its drives count.
+    its drives count. The drives of the nodes that are `waiting` for their admission never do.
     """
     members = [*filter(is_own_domain, ring.members)] or ring.members
-    return [replace_fields(member, is_draining=False) for member in members]
+    admitted = (member for member in members if member.node not in waiting)
+    return [replace_fields(member, is_draining=False) for member in admitted]
 
 
 async def _next_tables(

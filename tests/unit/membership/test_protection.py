@@ -147,6 +147,19 @@ def test_a_node_that_waits_changes_no_scheme(play):
     play(scenario, 4)
 
 
+def test_the_drives_of_a_node_that_waits_do_not_count_for_the_drive_tolerance(play):
+    async def scenario(control):
+        await mark_new_store(control)
+        await store_drive_tolerance(control, 2)
+        await add_node(control, 3, 3, NEW)
+        for out, drive_tolerance in ((NEW, 1), ("", 2)):
+            await set_out(control, "n3", out)
+            await update_ring(control)
+            assert (await newest_ring(control, DATA_RINGS)).drive_tolerance == drive_tolerance
+
+    play(scenario, 1, 2, 2)
+
+
 def test_the_data_skips_two_copies_while_a_third_node_is_joining(play):
     async def scenario(control):
         await add_node(control, 2, 1, NEW)
