@@ -7,7 +7,8 @@ log entry and adds or removes one voter. The local file contains only committed 
 depends on no clock, lease or leader.
 
 One RPC returns a node's indexes for all partitions, so concurrent reads share it. With three replicas, a process calls one other
-node. If the indexes differ, as they do while a partition is being written, the caller reads from the leader instead.
+node. Each local replica counts, and another node counts as one. If the indexes differ, as they do while a partition is being
+written, the caller reads from the leader instead.
 """
 
 from __future__ import annotations
@@ -101,11 +102,11 @@ class LocalReads:
             return UNREAD
 
     def _majority(self, partition: PartitionId, local: LocalReplica) -> list[_OtherNode] | None:
-        """Choose enough peers to form a majority of the partition's voters together with the local replica.
+        """Choose enough peers to form a majority of the partition's voters together with the local replicas.
 
         Return None if too few peers are reachable.
         """
-        needed, now = local.voters_count // 2, monotonic()
+        needed, now = local.peers_needed, monotonic()
         chosen: list[_OtherNode] = []
         for other in self._holders_of(partition):
             if len(chosen) < needed and now >= other.avoid_until:

@@ -10,12 +10,14 @@ A writer thread removes a replica's index from the board before it stores anothe
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from itertools import count
 from threading import Lock
 from typing import Final, NamedTuple
 
+from objstore.consensus.quorum import majority_size
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.replicas.settled import Settled
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.workers.serving_board import FILES, SERVING_WORD, ServedFile, WritableWords
 from objstore.model.names import PartitionId
@@ -33,9 +35,9 @@ FILES_WORD: Final = SERVING_WORD - 1
 """The index of the shared memory word that counts changes to the list of readable catalog files."""
 
 _INDEX: Final = struct.Struct("<Q")
-_VOTERS_BITS: Final = 4
+_PEERS_BITS: Final = 4
 _FILE_BITS: Final = 20
-_INDEX_BITS: Final = 64 - _FILE_BITS - _VOTERS_BITS
+_INDEX_BITS: Final = 64 - _FILE_BITS - _PEERS_BITS
 
 
 class LocalReplica(NamedTuple):
@@ -43,20 +45,30 @@ class LocalReplica(NamedTuple):
 
     log_index: int
     file: int
-    voters_count: int
+    peers_needed: int
+    """How many voters on other nodes must be settled at this index, to form a majority with those on this node."""
 
 
 def unpack(word: int) -> LocalReplica:
-    rest, voters_count = divmod(word, 1 << _VOTERS_BITS)
-    return LocalReplica(*divmod(rest, 1 << _FILE_BITS), voters_count)
+    rest, peers_needed = divmod(word, 1 << _PEERS_BITS)
+    return LocalReplica(*divmod(rest, 1 << _FILE_BITS), peers_needed)
 
 
 def _pack(replica: LocalReplica) -> int:
     """Pack a `LocalReplica` into one 64-bit word. Return 0, which means no readable replica, if a field does not fit."""
-    index, file, voters_count = replica
-    if index >> _INDEX_BITS or file >> _FILE_BITS or voters_count >> _VOTERS_BITS:
+    index, file, peers_needed = replica
+    if index >> _INDEX_BITS or file >> _FILE_BITS or peers_needed >> _PEERS_BITS:
         return 0
-    return (index << _FILE_BITS | file) << _VOTERS_BITS | voters_count
+    return (index << _FILE_BITS | file) << _PEERS_BITS | peers_needed
+
+
+def _word(newest: Mapping[int, Settled]) -> int:
+    """Return the word for the local replicas of a partition that are settled at the highest index, by their file IDs."""
+    for file, settled in newest.items():
+        if settled.is_applied and settled.log_index:
+            peers_needed = max(0, majority_size(settled.voters_count) - len(newest))
+            return _pack(LocalReplica(settled.log_index, file, peers_needed))
+    return 0
 
 
 def index_in(response: bytes, partition: PartitionId) -> int:
@@ -105,9 +117,9 @@ class SettledBoard:
         numbers = {store: number for number, store in self._files.items()}
         if numbers.keys() == set(stores):
             return
-        self._files = {numbers.get(store) or next(self._numbers): store for store in stores}
         for store in stores:
             store.settled.on_change = self._update
+        self._files = {numbers.get(store) or next(self._numbers): store for store in stores}
         self._show_all()
 
     def _show_all(self) -> None:
@@ -117,13 +129,13 @@ class SettledBoard:
 
     def _update(self, partition: PartitionId) -> None:
         with self._lock:
-            index = word = 0
-            for number, store in self._files.items():
-                settled = store.settled.get(partition)
-                if settled is not None and settled.log_index > index:
-                    index = settled.log_index
-                    readable = LocalReplica(index, number, settled.voters_count)
-                    word = _pack(readable) if settled.is_applied else 0
+            found = {
+                number: settled
+                for number, store in self._files.items()
+                if (settled := store.settled.get(partition)) is not None
+            }
+            index = max((settled.log_index for settled in found.values()), default=0)
+            word = _word({number: one for number, one in found.items() if one.log_index == index})
             _INDEX.pack_into(self._indexes, partition * _INDEX.size, index)
             self._page[SERVING_WORD + partition] = self.words[SERVING_WORD + partition] = word
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import random
+from types import SimpleNamespace
 
 import pytest
 
 from objstore.metadata.nodes import local_reads
 from objstore.metadata.nodes.local_partitions import GATHER, READ
-from objstore.metadata.nodes.settled_board import SETTLED, unpack
+from objstore.metadata.nodes.settled_board import SETTLED, SettledBoard, unpack
 from objstore.metadata.partitioning import partition_of, partitions_of
+from objstore.metadata.replicas.settled import SettledReplicas
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.serving_board import SERVING_WORD
@@ -87,6 +89,45 @@ def test_concurrent_local_reads_share_one_freshness_rpc_to_each_peer_needed_for_
             assert reads_of(node) == [SETTLED.name] * (count // 2)
 
     run(tmp_path, scenario, count)
+
+
+class SettledStore:
+    """A catalog file whose replica of partition 0 is settled at this index."""
+
+    def __init__(self, log_index, voters_count):
+        voters = SimpleNamespace(voters=range(voters_count))
+        log = SimpleNamespace(is_settled=True, last_index=log_index, membership=voters)
+        self.settled = SettledReplicas()
+        self.settled.update(SimpleNamespace(partition=0, log=log, behind=()))
+
+
+@pytest.mark.parametrize(
+    ("voters_count", "local_indexes", "peers_needed"),
+    [
+        (4, (7, 7), 1),
+        (4, (7, 6), 2),
+        (5, (7, 7), 1),
+        (3, (7, 7, 7), 0),
+        (3, (6, 7, 6), 1),
+        (2, (7,), 1),
+    ],
+)
+def test_each_local_replica_at_the_newest_index_counts_for_the_majority(
+    voters_count, local_indexes, peers_needed
+):
+    board = SettledBoard()
+    board.show([SettledStore(index, voters_count) for index in local_indexes])
+    local = unpack(board.words[SERVING_WORD])
+    assert (local.log_index, local.peers_needed) == (7, peers_needed)
+    assert board.file(local.file).settled.get(0).log_index == 7
+
+
+def test_a_local_replica_stops_counting_before_its_log_changes():
+    board, stores = SettledBoard(), [SettledStore(7, 4), SettledStore(7, 4)]
+    board.show(stores)
+    stores[0].settled.withdraw(0)
+    local = unpack(board.words[SERVING_WORD])
+    assert (board.file(local.file), local.peers_needed) == (stores[1], 2)
 
 
 def test_follower_that_missed_a_write_does_not_serve_stale_data_from_its_local_replica(tmp_path):
