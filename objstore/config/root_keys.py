@@ -14,7 +14,7 @@ import json
 import secrets
 import string
 import tomllib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
@@ -24,6 +24,7 @@ from typing import NamedTuple
 from objstore.config.settings import AccessSettings, Secret
 from objstore.config.text import decode
 from objstore.model.startup import StartupError
+from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.publish import create_file, replace_file
 from objstore.survey import attempt
 
@@ -195,7 +196,7 @@ def read_key_copies(directories: Iterable[Path]) -> list[KeyCopy]:
 def write_key_copy(copy: KeyCopy, pair: KeyPair) -> KeyCopy:
     """Replace or create the file of a copy. Return the new copy, or the old one with the error. Blocks."""
     try:
-        attempt(copy.file, partial(replace_file, copy.file, key_file_text(pair).encode()))
+        attempt(copy.file, partial(_write_on_drive, replace_file, copy.file, key_file_text(pair)))
     except OSError as error:
         return copy._replace(error=_cause(error))
     return KeyCopy(copy.file, pair)
@@ -207,7 +208,7 @@ def copy_store_key(directory: Path, store_key: Secret) -> None:
 
     def create() -> None:
         if not file.exists():
-            create_file(file, f"{store_key.reveal()}\n".encode())
+            _write_on_drive(create_file, file, f"{store_key.reveal()}\n")
 
     with contextlib.suppress(OSError):
         attempt(file, create)
@@ -219,6 +220,12 @@ def key_file_text(pair: KeyPair) -> str:
         access_key=json.dumps(pair.access_key, ensure_ascii=False),
         secret_key=json.dumps(pair.secret_key.reveal(), ensure_ascii=False),
     )
+
+
+def _write_on_drive(write: Callable[[Path, bytes], None], file: Path, text: str) -> None:
+    """Write a key file, or raise `OSError`. If the drive has just been unmounted, no key may stay on its mount point."""
+    file.with_name(IDENTITY_NAME).stat()
+    write(file, text.encode())
 
 
 def _read_copy(file: Path) -> KeyCopy:

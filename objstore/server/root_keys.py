@@ -10,7 +10,6 @@ Only a rotation overwrites a file with unknown keys. An operator may have edited
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
@@ -44,7 +43,6 @@ from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem
 from objstore.model.errors import InvalidArgument, OperationAborted
 from objstore.model.features import ROOT_KEY_ROTATION
 from objstore.rpc.method import Method
-from objstore.storage.layout import IDENTITY_NAME
 
 if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers
@@ -231,8 +229,6 @@ class RootKeyManager:
         is_wanted = copy.is_missing and copy.file.parent in holders
         if not (force or is_wanted or self._is_revoked(copy.pair)):
             return copy
-        if copy.is_missing and not os.access(copy.file.with_name(IDENTITY_NAME), os.F_OK):
-            return copy  # The drive has just been unmounted. The keys must not stay on its mount point.
         written = write_key_copy(copy, stored)
         if written.pair == stored:
             was = "missing" if copy.is_missing else "outdated"

@@ -15,6 +15,7 @@ from objstore.config.validation import check
 from objstore.drives import monitor
 from objstore.integrity.store_reader import read_layout
 from objstore.model.startup import StartupError
+from objstore.server.root_keys import RootKeyManager
 from tests.kit.machines.files import fingerprint, swap
 from tests.kit.waiting import until
 from tests.unit.drives.test_monitor import open_node
@@ -116,6 +117,32 @@ def test_running_server_follows_swapped_disks_and_formats_only_a_new_filesystem(
             mounts.add(other)
             await until(node.is_whole)
             assert (len(ids(node) - drives), await node.found(b"k")) == (1, b"2")
+
+    asyncio.run(scenario())
+
+
+def test_no_key_file_stays_on_the_mount_point_of_a_drive_that_leaves_while_it_returns(
+    tmp_path, monkeypatch
+):
+    directory, disk = tmp_path / "d1", tmp_path / "in hand"
+    add_directory, handled = RootKeyManager.add_directory, []
+
+    async def unmount_first(manager, returned):
+        returned.rename(disk)
+        returned.mkdir()
+        await add_directory(manager, returned)
+        handled.append(returned)
+
+    monkeypatch.setattr(RootKeyManager, "add_directory", unmount_first)
+
+    async def scenario():
+        async with open_node(tmp_path) as node:
+            await node.open_bucket()
+            directory.rename(disk)
+            await until(lambda: node.sites.listed[1].drive is None)
+            disk.rename(directory)
+            await until(lambda: handled == [directory])
+            assert not os.listdir(directory)
 
     asyncio.run(scenario())
 
