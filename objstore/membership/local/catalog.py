@@ -79,6 +79,8 @@ async def open_catalog(
     await wait_until(lambda: node.map.has_all_leaders)
     readiness.add_check("catalogue", node.availability.problem)
     readiness.add_notice("catalogue", node.availability.notice)
+    if stores:
+        stack.push_async_callback(node.replication_status.await_followers)
     return replicas
 
 

@@ -1,7 +1,7 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
 A cluster node checks the status before it discards a catalog file, and operators check it before they shut a node down. A
-standalone node uses `replicas.discard_check` instead.
+node that shuts down uses it to let the followers catch up. A standalone node uses `replicas.discard_check` instead.
 """
 
 from __future__ import annotations
@@ -122,6 +122,14 @@ class ReplicationStatusBoard:
             return False
         statuses = list((await self.collect()).values())
         return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
+
+    async def await_followers(self) -> None:
+        """Wait until the voters on all nodes have the entries that are committed now. Call this before closing the replicas.
+
+        Otherwise the last writes stay on a bare majority for as long as the cluster is stopped. A node waits for the leaders of
+        its peers too, because it has their followers. Each leader gives up on a lagging voter after `LAG_MAX_S`.
+        """
+        await self.collect()
 
     async def collect(self) -> Mapping[NodeId, ReplicationStatus]:
         """Return the replication status of this node and of each peer that responds."""
