@@ -13,7 +13,6 @@ from tests.kit.s3_twin.arena import quick_directory
 pytestmark = pytest.mark.system
 
 BUCKET = "reports"
-KEY = "quarterly-report-of-the-warehouse"
 TUNED = {"objstore.metadata.nodes.transport.HOLD_S": 0.3}
 """The messages to followers outside the quorum are then usually still held when the signals arrive."""
 
@@ -25,17 +24,22 @@ def cluster(etcd_program, monkeypatch):
         yield nodes
 
 
-def has_key(cluster, node):
-    """Return whether the key is in the tables or the logs of a stopped node."""
+def is_in_catalog(cluster, node, body):
+    """Return whether the body of an inline object is in the tables or the logs of a stopped node."""
     files = (file for at in cluster.directories(node) for file in at.glob(f"{CATALOG_FILE_NAME}*"))
-    return any(KEY.encode() in file.read_bytes() for file in files)
+    return any(body in file.read_bytes() for file in files)
 
 
 def test_every_node_has_the_write_that_was_acknowledged_just_before_the_shutdown(cluster):
-    cluster.start_all()
-    client = cluster.client(0, attempts=5)
-    client.create_bucket(Bucket=BUCKET)
-    assert cluster.cluster_command(0, "wait").returncode == 0
-    client.put_object(Bucket=BUCKET, Key=KEY, Body=b"1")
-    cluster.stop(*cluster.nodes)
-    assert [has_key(cluster, node) for node in cluster.nodes] == [True, True, True]
+    """A follower often gets the write in time by chance, so there are three rounds, each with another gateway."""
+    for gateway in cluster.nodes:
+        cluster.start_all()
+        client, body = (
+            cluster.client(gateway, attempts=5),
+            f"written through node {gateway}".encode(),
+        )
+        client.create_bucket(Bucket=BUCKET)
+        assert cluster.cluster_command(gateway, "wait").returncode == 0
+        client.put_object(Bucket=BUCKET, Key="report", Body=body)
+        cluster.stop(*cluster.nodes)
+        assert [is_in_catalog(cluster, node, body) for node in cluster.nodes] == [True, True, True]
