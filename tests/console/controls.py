@@ -6,6 +6,7 @@ import json
 import re
 
 from objstore.console import WEB
+from tests.console.conftest import WAIT_MS
 
 TEXTS = {
     key: value
@@ -34,6 +35,13 @@ def control(page, key, **values):
 def wait_for_toast(page, key, **values):
     """Wait for a notification. Dialogs can contain similar words."""
     page.locator(".toast").get_by_text(text(key, **values)).wait_for()
+
+
+def wait_for_rows(page, names):
+    """Wait until the listing has exactly these rows. It is empty for a moment whenever the folder, filter or time changes."""
+    from playwright.sync_api import expect
+
+    expect(page.locator("tbody .row-link")).to_have_text(names, timeout=WAIT_MS)
 
 
 def submit(page, label, value):

@@ -7,7 +7,7 @@ import zipfile
 from email.utils import parsedate_to_datetime
 from urllib.parse import quote
 
-from tests.console.controls import restore_after_dry_run
+from tests.console.controls import restore_after_dry_run, text, wait_for_rows
 
 KEY_PRESSES_MAX = 60
 ODD_KEYS = (
@@ -53,10 +53,8 @@ def test_typing_finds_by_the_first_letters(go, s3, bucket):
     page.get_by_role("link", name="alpha.txt").wait_for()
     page.keyboard.press("/")
     page.keyboard.type("be")
-    page.get_by_role("link", name="alpha.txt").wait_for(state="hidden")
-    page.get_by_role("link", name="beta.txt").wait_for()
-    assert page.locator("tbody .row-link").all_inner_texts() == ["below/", "beta.txt"]
-    assert "find=be" in page.url
+    page.wait_for_url(lambda url: "find=be" in url)
+    wait_for_rows(page, ["below/", "beta.txt"])
 
 
 def test_a_deleted_folder_comes_back(go, s3, bucket):
@@ -255,14 +253,34 @@ def test_a_folder_is_shown_and_brought_back_as_it_was(go, s3, bucket):
     moment = page.get_by_label("Date and time")
     moment.fill(stored.astimezone().strftime("%Y-%m-%dT%H:%M:%S") + ".999")
     page.get_by_role("button", name="Show", exact=True).click()
-    page.get_by_role("link", name="deleted").wait_for()
-    assert page.locator("tbody .row-link").all_inner_texts() == ["deep/", "changed", "deleted"]
+    # The page that was loaded before the changes has the same rows.
+    page.get_by_text(text("past.shown")).wait_for()
+    wait_for_rows(page, ["deep/", "changed", "deleted"])
     page.get_by_role("button", name="Restore to this time").click()
     restore_after_dry_run(page)
     found = {
         key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys_of(s3, bucket)
     }
     assert found == dict.fromkeys(("changed", "deleted", "deep/changed"), b"good")
+
+
+def test_a_listing_is_never_drawn_for_another_time(go, s3, bucket):
+    """The current objects must not appear under the heading of an earlier time, not even for one frame."""
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket=bucket, Key="new", Body=b"x")
+    page = go(f"browse/{bucket}")
+    wait_for_rows(page, ["new"])
+    page.evaluate(
+        """() => {
+            window.rowsInThePast = 0;
+            new MutationObserver(() => {
+                window.rowsInThePast += document.querySelectorAll(".note.past ~ table .row-link").length;
+            }).observe(document.body, { childList: true, subtree: true });
+        }"""
+    )
+    go(f"browse/{bucket}/?at=2020-01-01T00:00:00Z").get_by_text(text("past.shown")).wait_for()
+    wait_for_rows(page, [])
+    assert page.evaluate("() => window.rowsInThePast") == 0
 
 
 def test_a_command_is_safe_to_paste(go, bucket):

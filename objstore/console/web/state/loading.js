@@ -11,10 +11,11 @@ import { useStore } from "./store.js";
  *   reload: () => Promise<void>}} Loaded
  */
 
+const NOT_LOADED = { data: undefined, error: undefined, isLoading: true, at: undefined };
+
 /**
- * Load when the dependencies change. An answer that comes late, after those of a newer question, is dropped; data stay while
- * they are
- * read again, and go when they belong to another question.
+ * Load when the dependencies change. A response that arrives after a newer request has started is dropped. The data stays
+ * visible during a reload, but is never returned for other dependencies than those for which it was loaded.
  *
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
@@ -23,21 +24,20 @@ import { useStore } from "./store.js";
  */
 export function useLoaded(load, question) {
   const [state, setState] = useState(
-    /** @type {Omit<Loaded<T>, "reload">} */ ({ data: undefined, error: undefined, isLoading: true, at: undefined }),
+    /** @type {Omit<Loaded<T>, "reload"> & {question: unknown[]}} */ ({ ...NOT_LOADED, question }),
   );
   const running = useRef(/** @type {AbortController | undefined} */ (undefined));
-  const newest = useRef(load);
-  newest.current = load;
+  const newest = useRef({ load, question });
+  newest.current = { load, question };
   const ask = useCallback(async (/** @type {boolean} */ keep) => {
     running.current?.abort();
     const control = new AbortController();
     running.current = control;
-    setState((old) =>
-      keep ? { ...old, isLoading: true } : { data: undefined, error: undefined, isLoading: true, at: undefined },
-    );
+    const { load, question } = newest.current;
+    setState((old) => (keep && isSame(old.question, question) ? { ...old, isLoading: true } : { ...NOT_LOADED, question }));
     try {
-      const data = await newest.current(control.signal);
-      if (!control.signal.aborted) setState({ data, error: undefined, isLoading: false, at: new Date() });
+      const data = await load(control.signal);
+      if (!control.signal.aborted) setState({ data, error: undefined, isLoading: false, at: new Date(), question });
     } catch (error) {
       if (!control.signal.aborted) setState((old) => ({ ...old, error: /** @type {Error} */ (error), isLoading: false }));
     }
@@ -52,5 +52,12 @@ export function useLoaded(load, question) {
     if (!isOver && state.error instanceof RequestError && state.error.code === "SessionEnded") void ask(true);
   }, [isOver]);
   const reload = useCallback(() => ask(true), [ask]);
-  return { ...state, reload };
+  // The effect above runs after the page has been drawn, so the first render with new dependencies still has the old state.
+  return { ...(isSame(state.question, question) ? state : NOT_LOADED), reload };
 }
+
+/**
+ * @param {unknown[]} one
+ * @param {unknown[]} other
+ */
+const isSame = (one, other) => one.length === other.length && one.every((value, index) => Object.is(value, other[index]));
