@@ -59,6 +59,7 @@ _SESSION_S_MAX: Final = 12 * 3600
 _PLACE_CHARACTERS_MAX: Final = 1000
 _TOKEN_CHARACTERS_MAX: Final = 2850
 """The longest session token that fits into a cookie. Browsers silently drop one above 4,096 bytes."""
+_ROLES_SHOWN: Final = 10
 _HOME: Final = "../../"
 """The page, seen from here: a proxy may serve it below any path."""
 _LOGIN_ERRORS: Final = (ConsoleError, ObjstoreError, OSError, ValueError)
@@ -73,7 +74,7 @@ class _Discovery(msgspec.Struct):
 
 class _Redeemed(msgspec.Struct):
     id_token: str
-    access_token: str = ""
+    access_token: str | None = None
 
 
 class _Provider(NamedTuple):
@@ -90,8 +91,8 @@ class _Claims(msgspec.Struct):
 
     sub: str
     nonce: str = ""
-    preferred_username: str = ""
-    email: str = ""
+    preferred_username: object = None
+    email: object = None
 
 
 class _Pending(msgspec.Struct, frozen=True):
@@ -188,9 +189,10 @@ class OpenId:
             )
         code = request.query_params.get("code")
         if not code:
-            said = request.query_params.get("error", "no code")
+            reasons = map(request.query_params.get, ("error", "error_description"))
+            said = ": ".join(filter(None, reasons)) or "no code"
             raise ConsoleError(
-                403, "OpenIdRefused", f"The OIDC provider denied the sign-in: {said[:100]!r}"
+                403, "OpenIdRefused", f"The OIDC provider denied the sign-in: {said[:600]!r}"
             )
         provider = await self._provider(pending.issuer)
         tokens = await self._redeem(provider, pending, code)
@@ -278,18 +280,23 @@ class OpenId:
     ) -> Mapping[str, Any]:
         """Return credentials of the first role, by name, that trusts the token."""
         principal = AdminPrincipal(NOBODY, self._clock.now(), request.scope, self._region)
-        proof = {"WebIdentityToken": tokens.id_token, "WebIdentityAccessToken": tokens.access_token}
+        proof = {
+            "WebIdentityToken": tokens.id_token,
+            "WebIdentityAccessToken": tokens.access_token or "",
+        }
         choices = [{"RoleArn": provider.client.role_arn, "DurationSeconds": str(_SESSION_S_MAX)}]
         if provider.url:
             roles = await self._directory.list(self._account, Kind.ROLE)
             roles = sorted(roles, key=lambda one: one.name)
             choices = [self._parameters(one, claims) for one in roles if provider.name in one.trust]
+        mismatches = []
         for parameters in choices:
             try:
                 answer = await self._assume(principal.to_iam(parameters | proof))
             except Denied as error:
                 if not provider.url:
                     raise ConsoleError(403, "OpenIdNoRole", error.message) from error
+                mismatches.append(f"{parameters['RoleArn']}: {error.__cause__ or error.message}")
                 continue
             held: Mapping[str, Any] = answer["Credentials"]
             if len(held["SessionToken"]) > _TOKEN_CHARACTERS_MAX:
@@ -297,9 +304,8 @@ class OpenId:
                     400, "OpenIdFailed", "The token's claims and tags do not fit into a cookie."
                 )
             return held
-        raise ConsoleError(
-            403, "OpenIdNoRole", f"No role trusts the subject {claims.sub!r} of {provider.url}"
-        )
+        summary = f"No role trusts the subject {claims.sub!r} of {provider.url}"
+        raise ConsoleError(403, "OpenIdNoRole", ". ".join([summary, *mismatches[:_ROLES_SHOWN]]))
 
     def _parameters(self, role: Entity, claims: _Claims) -> dict[str, str]:
         name = session_name_for(claims.preferred_username or claims.email or claims.sub)

@@ -1,7 +1,7 @@
 """OIDC claims as condition keys (`<issuer>:<claim>`) and as session tags.
 
-A claim is never dropped silently. One that is ambiguous, or too large for a session token, is listed as *unknown*: a Deny that
-needs it applies, and an Allow that needs it does not (`objstore.policy.statement`).
+A claim is never dropped silently. One that is ambiguous, too large for a session token, or incomplete by the token's own word,
+is listed as *unknown*: a Deny that needs it applies, and an Allow that needs it does not (`objstore.policy.statement`).
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from objstore.policy.condition_keys import JWT_KEYS
 __all__ = [
     "Claims",
     "SessionTags",
+    "incomplete_claims",
     "is_reserved_issuer",
     "minio_claims",
     "names_in",
@@ -90,6 +91,26 @@ def is_reserved_issuer(name: str) -> bool:
     return name.lower() in _SERVICES
 
 
+def incomplete_claims(token: Mapping[str, Any]) -> set[str]:
+    """Return the lowercase names of the claims that the issuer has left out, or has sent only in part.
+
+    `_claim_names` lists those that another source has (OpenID Connect Core, section 5.6.2). Microsoft Entra ID uses it, or
+    `hasgroups`, for a user with too many groups.
+    """
+    elsewhere = token.get("_claim_names")
+    names = (
+        {str(name).lower() for name in elsewhere} if isinstance(elsewhere, dict | list) else set()
+    )
+    if str(token.get("hasgroups")).lower() == "true":
+        names.add("groups")
+    return names - _RESERVED
+
+
+def _without(values: dict[str, tuple[str, ...]], names: set[str]) -> dict[str, tuple[str, ...]]:
+    prefixes = tuple(f"{name}/" for name in names)
+    return {name: texts for name, texts in values.items() if not f"{name}/".startswith(prefixes)}
+
+
 def read_claims(token: Mapping[str, Any], client_id: str) -> Claims:
     """Return the claims of a verified token that matched a client ID.
 
@@ -111,7 +132,9 @@ def read_claims(token: Mapping[str, Any], client_id: str) -> Claims:
         values["oaud"] = values["aud"]
         if "app_id" not in found:
             values["app_id"] = values["aud"]
-    return Claims(values | {"aud": (client_id,)}, tuple(sorted(ambiguous)))
+    incomplete = incomplete_claims(token)
+    values = _without(values, incomplete) | {"aud": (client_id,)}
+    return Claims(values, tuple(sorted(ambiguous | incomplete)))
 
 
 def minio_claims(token: Mapping[str, Any]) -> Claims:
@@ -129,7 +152,8 @@ def minio_claims(token: Mapping[str, Any]) -> Claims:
                 unknown.add(name.lower())
     if isinstance(groups := token.get("groups"), list):
         values["groups"] = tuple(one for one in groups if isinstance(one, str))
-    return Claims(values, tuple(sorted(unknown)))
+    incomplete = incomplete_claims(token)
+    return Claims(_without(values, incomplete), tuple(sorted(unknown | incomplete)))
 
 
 def names_in(claim: object) -> list[str]:
@@ -169,6 +193,8 @@ class _TagsClaim(msgspec.Struct):
 
 def read_tags(token: Mapping[str, Any]) -> SessionTags:
     """Return the tags of a token, in AWS's nested and flattened formats. Raises `ValueError` for malformed ones."""
+    if any(name.startswith(_TAGS) for name in incomplete_claims(token)):
+        raise ValueError("the token marks them as incomplete, so a Deny on a tag could be missed")
     nested = msgspec.convert(token.get(_TAGS, {}), _TagsClaim)
     flat = [
         (name.removeprefix(_FLAT_TAG), value)

@@ -17,6 +17,8 @@ from msgspec.structs import replace
 from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory
 from objstore.iam.ldap_view import groups_note
+from objstore.iam.token_mismatch import TokenMismatch
+from objstore.iam.web_identity import ExpiredIdentityToken, InvalidIdentityToken
 from objstore.model.errors import AccessDenied, InvalidAccessKeyId, NoSuchKey, SignatureDoesNotMatch
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
@@ -97,19 +99,20 @@ class DenialLog:
             action, resource = _ACTIONS.get(cause.action, cause.action), resource_of(cause.asked)
         elif isinstance(cause, ActionDenial):
             caller, action, resource, decision = cause.args
+        elif isinstance(cause, TokenMismatch):  # Anyone can get a valid token of a public issuer.
+            kind = ("anonymous", operation, "", str(cause))
+            return _unless_told(self._count(kind, None, cause.role_arn, request_id))
         else:
             if isinstance(error, InvalidAccessKeyId | SignatureDoesNotMatch):
                 kind = (_UNAUTHENTICATED, operation, "", self._key_reason(error))
                 self._count(kind, None, "", request_id)
+            elif isinstance(error, InvalidIdentityToken | ExpiredIdentityToken):
+                self._count((_UNAUTHENTICATED, operation, "", error.message), None, "", request_id)
             return None
         name, owner = ("", None) if bucket is None else (bucket.name, bucket.owner)
         user = caller.facts.get("aws:principalarn", ("anonymous",))[0]
         kind = (user, action, name, self._reason(caller, bucket, decision) + _proxy_note(cause))
-        found = self._count(kind, owner, resource, request_id)
-        if found.told is not None and 0 <= found.at - found.told < _TOLD_AGAIN_MS:
-            return None
-        found.told = found.at
-        return found
+        return _unless_told(self._count(kind, owner, resource, request_id))
 
     async def list_refused_requests(self, call: IamCall) -> Answer:
         """List the denials on the caller's buckets, or for root all, newest first."""
@@ -172,6 +175,13 @@ def _for_tenant(call: IamCall, refused: Refused) -> Refused:
     kind = refused.reason.partition(", ")[0]
     is_own = f"::{call.account_id}:" in refused.user or kind == POLICY_TYPES[Source.RESOURCE]
     return refused if is_own else replace(refused, reason=kind)
+
+
+def _unless_told(found: Refused) -> Refused | None:
+    if found.told is not None and 0 <= found.at - found.told < _TOLD_AGAIN_MS:
+        return None
+    found.told = found.at
+    return found
 
 
 def _merged(found: Iterable[Refused]) -> list[Refused]:

@@ -12,7 +12,7 @@ from objstore.config.oidc import OidcSettings
 from objstore.iam.anchors import anchor
 from objstore.iam.builtin_policies import READY_MADE
 from objstore.iam.call import Answer, IamCall, attachable
-from objstore.iam.claims import minio_claims, names_in
+from objstore.iam.claims import incomplete_claims, minio_claims, names_in
 from objstore.iam.directory import Directory, Role
 from objstore.iam.documents import identity_policy_text, loose_session_policy_text
 from objstore.iam.errors import (
@@ -29,7 +29,8 @@ from objstore.iam.records import Kind, account_id_of
 from objstore.iam.resources import Resource
 from objstore.iam.roles import HOUR_S, duration_s
 from objstore.iam.sessions import Session, Sessions
-from objstore.iam.web_identity import WebIdentities
+from objstore.iam.token_mismatch import TokenMismatch, explain_mismatch
+from objstore.iam.web_identity import WebIdentities, WebIdentity
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
 from objstore.observability import audit
@@ -122,11 +123,12 @@ class TokenActions:
         role, tags = self._role(arn), call.parameters.tags()
         action = "sts:AssumeRoleWithWebIdentity"
         if role is None or not _trusts_provider(call, role, action, identity.provider):
-            raise Denied(f"Not authorized to perform {action}")
+            cause = _mismatch(call, role, arn, action, identity)
+            raise Denied(f"Not authorized to perform {action}") from cause
         if tags and not _trusts_provider(call, role, "sts:TagSession", identity.provider):
             raise Denied(
                 "Not authorized to perform sts:TagSession, which the tags in the token need"
-            )
+            ) from _mismatch(call, role, arn, "sts:TagSession", identity)
         session = _tagged(call, self._role_session(call, role, name), tags)
         client = json.dumps([account_id, identity.issuer, identity.client_id])
         session = self._anchored(session, "client", client)
@@ -152,13 +154,18 @@ class TokenActions:
         name = session_name_for(
             claims.get("preferred_username") or claims.get("email") or claims["sub"]
         )
+        if not provider.role_policies and provider.claim_name.lower() in incomplete_claims(claims):
+            text = (
+                f"The token marks its claim {provider.claim_name!r} as incomplete, so a policy with a Deny could be missed. "
+                "Configure the provider to send only the groups that are assigned to this application."
+            )
+            raise Denied(text) from TokenMismatch("", claims["sub"], text)
         names = provider.role_policies or names_in(claims.get(provider.claim_name))
         role_id = view.role_id(provider, names)
         if role_id is None or (caller := view.caller(role_id, name)) is None:
             source = "role" if provider.role_policies else f"token's claim {provider.claim_name!r}"
-            raise Denied(
-                f"The {source} must name existing policies. It has {','.join(names)[:200]!r}."
-            )
+            text = f"The {source} must name existing policies. It has {','.join(names)[:200]!r}."
+            raise Denied(text) from TokenMismatch("", claims["sub"], text)
         audit.note_signed_in(caller)
         session = self._new(call, duration_s(call, "DurationSeconds", _YEAR_S, _YEAR_S))
         call = replace(call, caller=caller)
@@ -347,6 +354,15 @@ def _trusts_provider(call: IamCall, role: Role, action: str, provider: str) -> b
         and not statement.excludes_principals
         and provider in (statement.principals or ())
     )
+
+
+def _mismatch(
+    call: IamCall, role: Role | None, arn: str, action: str, identity: WebIdentity
+) -> TokenMismatch:
+    reason = "no role has this ARN"
+    if role is not None:
+        reason = explain_mismatch(_trust_of(role), _question(call, role, action), identity.provider)
+    return TokenMismatch(arn, identity.subject, reason)
 
 
 def _question(call: IamCall, role: Role, action: str) -> AuthorizationRequest:

@@ -8,7 +8,13 @@ from typing import Any, Final
 import msgspec
 
 from objstore.config.oidc import OidcSettings
-from objstore.iam.claims import Claims, is_reserved_issuer, read_claims, read_tags
+from objstore.iam.claims import (
+    Claims,
+    incomplete_claims,
+    is_reserved_issuer,
+    read_claims,
+    read_tags,
+)
 from objstore.iam.directory import Directory
 from objstore.iam.errors import QueryRefusal
 from objstore.iam.issuer_keys import IssuerKeys
@@ -18,9 +24,10 @@ from objstore.lazy_imports import jwt
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.policy.caller import Caller, federated_caller, with_claims
 
-__all__ = ["InvalidIdentityToken", "WebIdentities", "WebIdentity"]
+__all__ = ["ExpiredIdentityToken", "InvalidIdentityToken", "WebIdentities", "WebIdentity"]
 
 _TOKEN_CHARACTERS_MAX: Final = 20_000
+_QUOTED_CHARACTERS_MAX: Final = 300
 _CLOCK_SKEW_S: Final = 60
 _PADDING: Final = " \t\r\n\ufeff"
 """SDKs send a token file as it is, with its final newline and byte order mark."""
@@ -36,7 +43,9 @@ class InvalidIdentityToken(QueryRefusal):
     code = "InvalidIdentityToken"
 
 
-class _ExpiredTokenException(QueryRefusal):
+class ExpiredIdentityToken(QueryRefusal):
+    """The token's `exp` has passed."""
+
     code = "ExpiredTokenException"
 
 
@@ -93,7 +102,8 @@ class WebIdentities:
         found = self._directory.provider(account_id, str(payload.get("iss")))
         if found is None:
             raise InvalidIdentityToken(
-                "No OpenIDConnect provider found in your account for the token's issuer."
+                "No OpenIDConnect provider found in your account for the token's issuer. "
+                f"Its iss is {_quoted(payload.get('iss'))}, which must equal the provider's URL."
             )
         account, provider = found
         if is_reserved_issuer(provider.name):  # only older versions accepted such a provider
@@ -135,7 +145,9 @@ class WebIdentities:
         if not (standard.sub and standard.aud):
             raise InvalidIdentityToken("The token needs the claims sub and aud.")
         if provider.issuer not in ("", payload.get("iss")):
-            raise InvalidIdentityToken(f"The token's issuer is not {provider.issuer}.")
+            raise InvalidIdentityToken(
+                f"The token's issuer is not {provider.issuer}. Its iss is {_quoted(payload.get('iss'))}."
+            )
         if not provider.claim_userinfo:
             return payload
         if not re.fullmatch(r"[!-~]+", access_token):
@@ -146,7 +158,22 @@ class WebIdentities:
             raise InvalidIdentityToken(f"The UserInfo request failed: {error}") from error
         if more.get("sub") != standard.sub:
             raise InvalidIdentityToken("WebIdentityAccessToken belongs to another user.")
-        return more | payload
+        return _completed(payload, more)
+
+
+def _completed(payload: dict[str, Any], user_info: dict[str, Any]) -> dict[str, Any]:
+    """Add the claims of the UserInfo endpoint. One that the token has left out is complete if that endpoint has all of it."""
+    left_out = incomplete_claims(payload)
+    supplied = {
+        name for name in user_info if name.lower() in left_out and user_info[name] is not None
+    }
+    missing = left_out - {name.lower() for name in supplied} | incomplete_claims(user_info)
+    merged = user_info | payload | {name: user_info[name] for name in supplied}
+    return merged | {"_claim_names": sorted(missing), "hasgroups": False}
+
+
+def _quoted(claim: object) -> str:
+    return ascii(claim)[:_QUOTED_CHARACTERS_MAX]
 
 
 def _tag_parameters(payload: dict[str, Any]) -> dict[str, str]:
@@ -191,13 +218,15 @@ def _client_id(claims: _Standard, client_ids: tuple[str, ...]) -> str:
         if name is not None and name in client_ids:
             return name
     raise InvalidIdentityToken(
-        "Incorrect token audience: neither azp nor aud is a client ID of the provider."
+        "Incorrect token audience: neither azp nor aud is a client ID of the provider. "
+        f"Its aud is {_quoted(claims.aud)}"
+        + (f", and its azp is {_quoted(claims.azp)}." if claims.azp else ".")
     )
 
 
 def _check_times(claims: _Standard, now: Instant) -> None:
     if now >= claims.exp * MS_PER_SECOND:
-        raise _ExpiredTokenException("Token must not be expired")
+        raise ExpiredIdentityToken("Token must not be expired")
     issued = claims.iat if isinstance(claims.iat, int | float) else 0
     if now < (max(claims.nbf, issued) - _CLOCK_SKEW_S) * MS_PER_SECOND:
         raise InvalidIdentityToken("The token is not valid yet.")

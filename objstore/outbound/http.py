@@ -57,8 +57,13 @@ class Endpoint(Struct, frozen=True):
 
     @property
     def authority(self) -> str:
-        """The value of the Host header, with an IPv6 address in brackets."""
+        """The host and port, with an IPv6 address in brackets."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def host_header(self) -> str:
+        """Like browsers, it omits the default port. Authentik copies this header into the issuer of its tokens."""
+        return self.authority.removesuffix(":443" if self.is_tls else ":80")
 
     async def connect(self, proxy: Proxy | None) -> socket.socket:
         if proxy is None:
@@ -69,7 +74,7 @@ class Endpoint(Struct, frozen=True):
         """Return the request line, followed by the credentials of a proxy that reads the request."""
         if proxy is None or self.is_tls:
             return f"{method} {path} HTTP/1.1\r\n"
-        return f"{method} http://{self.authority}{path} HTTP/1.1\r\n{proxy.header_lines}"
+        return f"{method} http://{self.host_header}{path} HTTP/1.1\r\n{proxy.header_lines}"
 
 
 class HttpAnswer(Struct, frozen=True):
@@ -152,7 +157,7 @@ class HttpConnection:
         self._is_idle = False
         self._response = _ResponseState()
         lines = [
-            f"Host: {self.endpoint.authority}",
+            f"Host: {self.endpoint.host_header}",
             f"Content-Length: {len(body)}",
             *(f"{name}: {value}" for name, value in (_JSON | headers).items()),
         ]

@@ -264,7 +264,7 @@ def with_claims(
 ) -> Caller:
     """Return the caller with the OIDC claims in `values` added as condition keys, named `<issuer>:<claim>`.
 
-    `unknown` lists claims whose values are ambiguous or too large to keep. Looking one of them up raises `UnknownClaim`.
+    `unknown` lists claims that are ambiguous, incomplete or too large to keep. Looking one of them up raises `UnknownClaim`.
     """
     prefix = provider.partition("/")[2].lower() + ":"
     claims = {prefix + name: found for name, found in values.items()}
@@ -275,7 +275,7 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """A caller's condition key values, with some OIDC claims marked as unknown because they were ambiguous or too large.
+    """A caller's condition key values, with some OIDC claims marked as unknown.
 
     Looking up an unknown claim, or a claim nested in it, raises `UnknownClaim`.
     """
@@ -287,7 +287,7 @@ class _PartialFacts(Mapping[str, tuple[str, ...]]):
     def __getitem__(self, key: str) -> tuple[str, ...]:
         if key not in self._known and f"{key}/".startswith(self._unknown):
             raise UnknownClaim(
-                f"A policy depends on the claim {key}, which is ambiguous in the token or too large for a session."
+                f"A policy depends on the claim {key}, which is ambiguous or incomplete in the token, or too large for a session."
             )
         return self._known[key]
 

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode, urlsplit
 
+import msgspec
+
 from objstore import __version__
 from objstore.model.limits import KIB
 from objstore.outbound.http import Endpoint, HttpConnection
@@ -21,6 +23,7 @@ from objstore.outbound.tls import context_trusting
 __all__ = ["fetch_document"]
 
 _DOCUMENT_BYTES_MAX: Final = 256 * KIB
+_REASON_CHARACTERS_MAX: Final = 600
 _TIMEOUT_S: Final = 5
 _HEADERS: Final = {"User-Agent": f"objstore/{__version__}", "Accept": "application/json, */*"}
 """Common web firewall rules reject requests that lack them."""
@@ -54,5 +57,22 @@ async def fetch_document(
         finally:
             connection.close()
     if response.status != 200:
-        raise OSError(f"{url} responded with HTTP status {response.status}")
+        raise OSError(f"{url} responded with HTTP status {response.status}{_reason(response.body)}")
     return response.body
+
+
+class _OAuthError(msgspec.Struct):
+    """RFC 6749, section 5.2."""
+
+    error: str
+    error_description: str | None = None
+
+
+def _reason(body: bytes) -> str:
+    """Other bodies are omitted: they may be whole pages, and the client of a UserInfo request sees this text."""
+    try:
+        found = msgspec.json.decode(body, type=_OAuthError)
+    except (ValueError, RecursionError):
+        return ""
+    text = ": ".join(filter(None, (found.error, found.error_description)))
+    return f": {text[:_REASON_CHARACTERS_MAX]!r}"

@@ -23,6 +23,7 @@ __all__ = ["HOUR_S", "Issuer", "running_issuer"]
 HOUR_S = 3600
 Reply: TypeAlias = tuple[int, dict[str, str], bytes]
 """Status, headers and body."""
+_BAD_CLIENT = b'{"error": "invalid_client", "error_description": "The secret has expired."}'
 
 
 class Issuer:
@@ -62,7 +63,9 @@ class Issuer:
             return self.send_back(dict(parse_qsl(urlsplit(path).query)))
         if path == "/realm/token":
             sent = dict(parse_qsl(form.decode()))
-            return self.redeem(sent) if self.is_client(sent, authorization) else (401, {}, b"")
+            return (
+                self.redeem(sent) if self.is_client(sent, authorization) else (401, {}, _BAD_CLIENT)
+            )
         if path == "/realm/userinfo":
             found = self.user_info.get(authorization.removeprefix("Bearer "))
             return 200 if found else 401, {}, json.dumps(found).encode()
