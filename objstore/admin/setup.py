@@ -31,6 +31,8 @@ class SetupResult(msgspec.Struct, frozen=True):
 
     changes: list[SetupChange]
     notes: list[str]
+    is_unrelated: bool = False
+    """The file removes identities, and shares no bucket or identity with the previous file."""
 
 
 class ExportedSetup(msgspec.Struct, frozen=True):
@@ -52,7 +54,7 @@ def setup_operations(runner: SetupRunner) -> Iterator[Operation]:
             raise
         except ObjstoreError as error:
             raise ConsoleError(409, "SetupIncomplete", failure_of(error)) from error
-        return SetupResult(plan.changes, plan.notes)
+        return SetupResult(plan.changes, plan.messages(), plan.is_unrelated())
 
     async def export(_: AdminPrincipal, __: Nothing) -> ExportedSetup:
         return ExportedSetup(*await export_setup(runner.store))

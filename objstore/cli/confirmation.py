@@ -13,7 +13,7 @@ import click
 from objstore.config.text import printable
 from objstore.model.startup import EXIT_STARTUP_ERROR
 
-__all__ = ["confirm", "will_ask", "yes_option"]
+__all__ = ["confirm", "is_confirmed", "will_ask", "yes_option"]
 
 yes_option: Final = click.option(
     "--yes",
@@ -24,10 +24,15 @@ yes_option: Final = click.option(
 )
 
 
+def is_confirmed() -> bool:
+    """Return whether the command has --yes."""
+    return bool(click.get_current_context().meta["yes"])
+
+
 def will_ask() -> bool:
     """Return whether `confirm` asks. If not, a command skips the requests that only its question needs."""
     is_terminal = sys.stdin.isatty() and (sys.stderr.isatty() or sys.stdout.isatty())
-    return is_terminal and not click.get_current_context().meta["yes"] and not _is_run_by_script()
+    return is_terminal and not is_confirmed() and not _is_run_by_script()
 
 
 def confirm(consequence: str) -> None:

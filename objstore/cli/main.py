@@ -352,7 +352,8 @@ class _SettingOption(click.Option):
             names,
             type=RespondingPath(readable=False) if row.kind is Kind.PATH else str,
             metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
-            multiple=row.kind is Kind.TEXTS,
+            multiple=row.kind is Kind.TEXTS or row.name == "setup_file",
+            callback=_only_setup_file if row.name == "setup_file" else None,
             default=None,
             help=help_text,
             shell_complete=_complete(row.choices) if row.choices else None,
@@ -361,6 +362,13 @@ class _SettingOption(click.Option):
     def get_help_record(self, _context: click.Context) -> tuple[str, str]:
         """Show only the documented flag, without its alias."""
         return f"{self.opts[0]} {self.metavar or ''}".rstrip(), self.help or ""
+
+
+def _only_setup_file(_context: click.Context, _option: click.Parameter, files: Any) -> Any:
+    """Other options keep their last value. Here, that would remove the users of the first file."""
+    if len(set(files or ())) > 1:
+        raise click.BadParameter("a store has one setup file: merge the files into one")
+    return files[0] if files else None
 
 
 class _ServeCommand(click.Command):

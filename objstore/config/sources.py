@@ -32,6 +32,7 @@ __all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""
 
+_SETUP_ENV = "OBJSTORE_SETUP_FILE"
 _NEXT_STEP = "see `objstore-node serve --help`"
 _TRUE = frozenset({"1", "true", "yes", "on"})
 _FALSE = frozenset({"0", "false", "no", "off", ""})
@@ -74,6 +75,9 @@ def load_settings(
         given = {name: raw for name, raw in given.items() if name in by_env}
     values = dict(defaults or {})
     values.update(_read_named(document, by_name, f"{file}: ", faults))
+    setup_file = flags.get("setup_file") or given.get(_SETUP_ENV) or values.get("setup_file")
+    for name in _named_in(setup_file, given.keys() - by_env.keys()):
+        del given[name]
     values.update(_read_named(given, by_env, "", faults))
     rows = {row.name: row for row in setting_rows()}
     for name, raw in flags.items():
@@ -255,6 +259,19 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, str]:
         for name, text in environ.items()
         if name.startswith("OBJSTORE_") and name != CONFIG_ENV and not is_service_link(name, text)
     }
+
+
+def _named_in(setup_file: object, variables: Collection[str]) -> list[str]:
+    """Return the variables from which a setup file takes its secrets. They may start with `OBJSTORE_`, but are no settings."""
+    unknown = [name for name in variables if not name.endswith("_FILE")]
+    if not (setup_file and unknown):
+        return []
+    try:
+        path = Path(unquoted(plain(str(setup_file)))).expanduser()
+        text = decode(path.read_bytes()) if path.is_file() else ""
+    except (OSError, ValueError, RuntimeError):  # The reader of the setup file reports it.
+        return []
+    return [name for name in unknown if f'"{name}"' in text or f"'{name}'" in text]
 
 
 def is_service_link(name: str, text: str) -> bool:

@@ -40,6 +40,7 @@ __all__ = [
     "POINT_IN_TIME_RESTORE",
     "RATE_LIMITS",
     "REPLICATION_TRACKING",
+    "REVERSIBLE_STARTS",
     "ROOT_KEY_ROTATION",
     "SETUP_FILES",
     "SHARED_CHARGES",
@@ -221,6 +222,11 @@ COMPRESSION: Final = Feature(
 SETUP_FILES: Final = Feature("setup files", 6, ())
 """The control-store items below `setup/`, which the backups of older releases omit."""
 
+REVERSIBLE_STARTS: Final = Feature(
+    "serials and reversible removals in setup files", 7, ("LastRun.serial", "LastRun.withheld")
+)
+"""Also the control-store items below `setup/set-aside/`, which an older release would neither discard nor back up."""
+
 ROOT_KEY_ROTATION: Final = Feature("the rotation of root keys", 7, ())
 """Older releases would ignore the control-store item with the new keys, and accept the revoked ones."""
 
@@ -230,6 +236,7 @@ SMALL_CLUSTERS: Final = Feature("the catalog layouts of one and two nodes", 7, (
 FEATURES: Final = (
     SMALL_CLUSTERS,
     ROOT_KEY_ROTATION,
+    REVERSIBLE_STARTS,
     SETUP_FILES,
     Feature("access keys of OIDC users", 6, ("ServiceAccount.oidc",)),
     COMPRESSION,

@@ -18,10 +18,11 @@ from objstore.policy.patterns import Patterns, no_values, variables_in
 from objstore.policy.statement import EVERYONE, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, KNOWN_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 
-__all__ = ["actions_matching", "fits", "listed", "unenforceable_parts"]
+__all__ = ["actions_matching", "fits", "ineffective_grants", "listed", "unenforceable_parts"]
 
 _Finding: TypeAlias = tuple[str, str]
 _S3_ARN: Final = "arn:aws:s3:::"
+_ARN_HINT: Final = f"Use {_S3_ARN}BUCKET for a bucket and {_S3_ARN}BUCKET/* for its objects"
 _STORAGE_ACTIONS: Final = BUCKET_ACTIONS | OBJECT_ACTIONS
 _ALIASED_ACTIONS: Final = frozenset(one for one in SERVED_ACTIONS if one.startswith("iam:"))
 """The IAM actions for which MinIO's `admin:` actions are aliases.
@@ -90,6 +91,20 @@ def unenforceable_parts(
         yield from _variables(element, values, has_variables=has_variables)
 
 
+def ineffective_grants(written: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a message for each action of a valid Allow that matches no request. AWS saves such a statement, and so do we."""
+    if written["Effect"] != "Allow":
+        return
+    resources = [form for text in _texts(written, "Resource") for form in _s3_forms(text)]
+    for action in listed(written.get("Action", [])):
+        matching = actions_matching(action)
+        if action.lower().startswith(_SERVICES) and not matching:
+            yield f"the Allow has the unknown action {action}"
+        is_storage = matching and matching <= _STORAGE_ACTIONS and "Resource" in written
+        if is_storage and not fits(action, resources):
+            yield f"the Allow of {action} matches none of its resources. {_ARN_HINT}"
+
+
 def _texts(written: Mapping[str, Any], name: str) -> list[str]:
     return listed(written[name] if name in written else written[f"Not{name}"])
 
@@ -132,10 +147,9 @@ def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
     for action in _texts(written, "Action"):
         is_storage = action != "*" and not actions_matching(action).isdisjoint(_STORAGE_ACTIONS)
         if is_storage and not fits(action, resources):
-            hint = f"Use {_S3_ARN}BUCKET for a bucket and {_S3_ARN}BUCKET/* for its objects"
             yield (
                 "Resource",
-                f"This Deny can never apply: none of its resources is valid for {action}. {hint}",
+                f"This Deny can never apply: none of its resources is valid for {action}. {_ARN_HINT}",
             )
 
 

@@ -22,7 +22,7 @@ from objstore.model.instant import Clock
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
-from objstore.setup.ledger import is_unfinished
+from objstore.setup.ledger import last_run_problems
 
 if TYPE_CHECKING:
     from objstore.membership.health.report import HealthReport
@@ -119,10 +119,8 @@ class HealthMonitor(Job):
         return problems
 
     async def _setup(self) -> list[Problem]:
-        text = "a setup file is only partly applied. If no run is in progress, repeat `objstore-node apply FILE`"
-        return (
-            [Problem(name="setup", text=text)] if await is_unfinished(self._backend.control) else []
-        )
+        texts = await last_run_problems(self._backend.control)
+        return [Problem(name="setup", text=text) for text in texts]
 
     async def _healing(self) -> HealingStatus:
         # Listing drops the objects that were just deleted, which must not be reported as lost.

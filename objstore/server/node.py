@@ -38,7 +38,7 @@ from objstore.metadata.replicas.copy_status import copies_notice
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.host_id import HOST_ID_BYTES, new_host_id
-from objstore.model.instant import Clock
+from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
@@ -67,6 +67,7 @@ from objstore.tasks import background
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
     from objstore.setup.file import Setup
+    from objstore.setup.runner import SetupRunner
 
 __all__ = ["Node", "open_node"]
 
@@ -97,6 +98,7 @@ class Node(Struct, frozen=True):
     """Offline: runs the job with a name, on one subject, until cancelled."""
     clock: Clock
     control: ControlStore
+    setup_runner: Callable[[], SetupRunner]
 
 
 @asynccontextmanager
@@ -139,7 +141,7 @@ async def open_node(
         load = await _node_load(process, backend, path, workers)
         if add_targets:  # The setup may refer to them.
             await add_targets(path.gateway.services.targets)
-        applied = await _apply_setup(process, backend, path, setup)
+        applied = await _apply_setup(process, backend, path, setup, started_at)
         await _start_jobs(process, runner, scrub, backend)
         app = path.gateway.application(backend.settings, endpoints)
         sources = activity, health, history, guard, scrub, pauses, load
@@ -160,6 +162,7 @@ async def open_node(
             runner.run_only,
             clock,
             backend.control,
+            partial(_setup_runner, backend, path),
         )
 
 
@@ -191,14 +194,20 @@ def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
     return load_setup(settings.s3.setup_file)
 
 
+def _setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
+    from objstore.server.setup import setup_runner
+
+    return setup_runner(backend, path)
+
+
 async def _apply_setup(
-    process: Process, backend: Backend, path: RequestPath, setup: Setup | None
+    process: Process, backend: Backend, path: RequestPath, setup: Setup | None, started_at: Instant
 ) -> list[str]:
     if setup is None:
         return []
     from objstore.server.setup import apply_at_start
 
-    return [await apply_at_start(process, backend, path, setup)]
+    return [await apply_at_start(process, backend, path, setup, started_at)]
 
 
 def _corrected(clock: Clock) -> Clock:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import random
 from functools import partial
 
 import structlog
 from msgspec.structs import replace
 
 from objstore.admin.principal import AdminPrincipal
-from objstore.cluster.control.keys import SETUP_KEY
-from objstore.cluster.control.view import ControlView
+from objstore.iam.records import account_id_of, account_named
 from objstore.model.errors import ObjstoreError, UpgradeIncomplete
+from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -19,11 +18,14 @@ from objstore.server.backends.interface import Backend
 from objstore.server.initial_buckets import retrying
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import Process, RequestPath
+from objstore.server.setup_monitor import SetupMonitor
 from objstore.service.permits import Permits
 from objstore.service.ports import Call
 from objstore.service.snapshots.schedules import Schedules
 from objstore.setup.file import Setup
-from objstore.setup.runner import OutdatedSetup, SetupRunner, SuspectSetup, failure_of
+from objstore.setup.plan import Plan
+from objstore.setup.problems import SetupConflict
+from objstore.setup.runner import OutdatedSetup, SetupRunner, failure_of
 from objstore.setup.store import Store
 
 __all__ = ["apply_at_start", "setup_runner"]
@@ -44,12 +46,19 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
         permits = Permits(context, services.lists.find_version, services.applied_encryption.find)
         return Call(root.identity, now, bucket=bucket, permission=permits)
 
+    def has_account(account_id: str) -> bool:
+        """The directory knows an account of the settings only after it has got an IAM record."""
+        names = (account.name for account in backend.settings.access.users)
+        is_configured = any(account_id_of(account_named(name)) == account_id for name in names)
+        return is_configured or gateway.directory.account_numbered(account_id) is not None
+
     store = Store(
         root=root,
         call=call,
         handlers=services.handlers(),
         control=parts.control,
         directory=gateway.directory,
+        has_account=has_account,
         registry=gateway.registry,
         keys=gateway.keys,
         buckets=services.buckets,
@@ -63,39 +72,40 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
 
 
 async def apply_at_start(
-    process: Process, backend: Backend, path: RequestPath, setup: Setup
+    process: Process, backend: Backend, path: RequestPath, setup: Setup, started_at: Instant
 ) -> str:
-    """Return a line for the banner. An outdated file does not stop the start, because a cluster needs its nodes."""
+    """Return a line for the banner. Raises `StartupError` if the file is invalid, or fails on a store that has no content."""
     path.readiness.step = "applying the setup file"
+    runner = setup_runner(backend, path)
     try:
-        plan = await retrying(partial(setup_runner(backend, path).apply_at_start, setup))
+        line = _report(await retrying(partial(runner.apply_at_start, setup)))
     except (OutdatedSetup, UpgradeIncomplete) as error:
-        step = "update this node's file, or run `objstore-node apply FILE` if it is right"
-        _log.warning("setup_file_not_applied", cause=str(error), next_step=step)
-        if isinstance(error, SuspectSetup):
-            await _warn_until_next_run(
-                process,
-                backend,
-                f"the setup file was not applied, and the log says why; {step}",
-            )
-        return f"NOT APPLIED   the setup file: {error}; {step}"
+        line = _report_failure(str(error))
+    except SetupConflict as error:
+        if not await runner.has_content(started_at):
+            raise
+        line = _report_failure(f"it conflicts with the store: {'; '.join(error.causes)}")
     except ObjstoreError as error:
-        cause = f"the setup file was not applied completely: {failure_of(error)}"
-        raise StartupError(cause, next_step="remove the cause, and start again") from error
+        if not await runner.has_content(started_at):
+            cause = f"the setup file was not applied completely: {failure_of(error)}"
+            raise StartupError(cause, next_step="remove the cause, and start again") from error
+        line = _report_failure(f"its run failed: {failure_of(error)}")
+    await SetupMonitor(runner, setup, backend.settings.s3.setup_file).start(process)
+    return line
+
+
+def _report(plan: Plan | None) -> str:
     if plan is None:
         return "Setup file    already applied"
     for change in plan.changes:
         _log.info("setup_changed", action=change.action, subject=f"{change.section}.{change.name}")
-    return " ".join(
-        [f"Setup file    applied with {counted(len(plan.changes), 'change')}.", *plan.notes]
-    )
+    for warning in plan.warnings:
+        _log.warning("setup_file_warning", warning=warning)
+    count = counted(len(plan.changes), "change")
+    return " ".join([f"Setup file    applied with {count}.", *plan.messages()])
 
 
-async def _warn_until_next_run(process: Process, backend: Backend, text: str) -> None:
-    view = ControlView(
-        backend.control, SETUP_KEY, jitter=random.SystemRandom(), on_change=lambda _: None
-    )
-    await process.start(view.follow)
-    await view.loaded.wait()
-    last = view.get(SETUP_KEY)
-    process.readiness.add_notice("setup", lambda: text if view.get(SETUP_KEY) == last else "")
+def _report_failure(cause: str) -> str:
+    step = "update this node's file, or run `objstore-node apply FILE` if it is right"
+    _log.warning("setup_file_not_applied", cause=cause, next_step=step)
+    return f"NOT APPLIED   the setup file: {cause}; {step}"

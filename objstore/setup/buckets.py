@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import asdict, replace
 
 from objstore.iam.principals import PrincipalIds
-from objstore.model.errors import NoSuchBucket
+from objstore.model.errors import MalformedPolicy, NoSuchBucket
 from objstore.model.key_ids import key_name, names_default_key
 from objstore.model.names import BucketId, BucketName, is_bucket_name
 from objstore.model.objects import BucketRecord
@@ -19,8 +19,10 @@ from objstore.s3.configurations import KINDS
 from objstore.s3.inputs import CreateBucketInput
 from objstore.service.pitr.records import RestoreRecords
 from objstore.setup import schema
+from objstore.setup.bucket_review import review_bucket
 from objstore.setup.bucket_settings import SETTINGS, Field, Setting, read_setting, show_settings
 from objstore.setup.plan import Plan, SetupChange, SetupDifference, Stage, Step, differences
+from objstore.setup.problems import Conflict, cause_of
 from objstore.setup.records import Records
 from objstore.setup.store import Store
 from objstore.setup.values import compact
@@ -38,6 +40,7 @@ class BucketPlanner:
         self, store: Store, buckets: dict[str, schema.Bucket], plan: Plan, identities: Records
     ) -> None:
         self._store, self._buckets, self._plan = store, buckets, plan
+        self._identities = identities
         self._principals = PrincipalIds(store.directory, planned=identities.find)
 
     async def plan(self) -> None:
@@ -62,7 +65,8 @@ class BucketPlanner:
         if not users:
             return
         async for bucket in self._store.registry.scan():
-            named = users & {arn.rpartition("/")[2] for arn, _ in bucket.policy_ids}
+            lost = (arn for arn, bound in bucket.policy_ids if bound not in self._identities.by_id)
+            named = users & {arn.rpartition("/")[2] for arn in lost}
             if named and "policy" not in plan.owned.get(
                 place := f"buckets.{bucket.name}", set()
             ) | plan.declared.get(place, set()):
@@ -85,8 +89,9 @@ class BucketPlanner:
             for key, value in changed.items()
             if isinstance(row := SETTINGS[key], Field)
         }
+        review_bucket(self._plan, name, declared, old if stored else None)
         for key, value in changed.items():
-            with self._plan.problems.at(f"buckets.{name}.{key}"):
+            with self._plan.problems.at(f"buckets.{name}.{key}", depends_on_store=bool(stored)):
                 await self._check(bucket, key, old.get(key), value)
         if names & {"versioning", *_NEED_VERSIONING}:
             await self._check_versioning(stored, new)
@@ -125,7 +130,7 @@ class BucketPlanner:
                 "a bucket name has 3 to 63 lowercase letters, digits, hyphens or periods, and no reserved form"
             )
         if bucket and bucket.owner != self._store.root.identity.canonical_id:
-            raise ValueError(f"the bucket {name} belongs to another account")
+            raise Conflict(f"the bucket {name} belongs to another account")
         return bucket
 
     def _blank(self, name: str) -> BucketRecord:
@@ -159,8 +164,13 @@ class BucketPlanner:
             bucket.public_access_block,
         )
         if is_new and require_supported(policy).is_public and block and block.block_public_policy:
-            raise ValueError("it is public, but public_access_block has BlockPublicPolicy")
-        return await self._principals.of(policy, bucket.owner)
+            is_declared = self._buckets[bucket.name].public_access_block is not None
+            error = ValueError if is_declared else Conflict
+            raise error("it is public, but public_access_block has BlockPublicPolicy")
+        try:
+            return await self._principals.of(policy, bucket.owner)
+        except MalformedPolicy as missing:
+            raise Conflict(cause_of(missing)) from None
 
     async def _check_versioning(self, stored: BucketRecord | None, new: dict[str, Any]) -> None:
         keys = ("versioning", *_NEED_VERSIONING)
@@ -169,7 +179,8 @@ class BucketPlanner:
         } | new
         for key in _NEED_VERSIONING:
             if result[key] and result["versioning"] != "Enabled":
-                raise ValueError(f'{key} needs versioning = "Enabled"')
+                error = ValueError if {key, "versioning"} <= new.keys() else Conflict
+                raise error(f'{key} needs versioning = "Enabled"')
 
     async def _check(self, bucket: BucketRecord, key: str, old: Any, new: Any) -> None:
         if key == "restore_window" and (new or 0) < (old or 0):
@@ -190,7 +201,7 @@ class BucketPlanner:
                 [new.target_bucket] if key == "logging" else [one.bucket for one in new.values()]
             ):
                 if name not in self._buckets and not await find(name):
-                    raise ValueError(f"it needs the bucket {name}: declare it in buckets")
+                    raise Conflict(f"it needs the bucket {name}: declare it in buckets")
         elif new and (kind := KINDS.get(key.replace("_controls", "Controls"))) and kind.validate:
             kind.validate(new, bucket)
 
@@ -220,7 +231,7 @@ class BucketPlanner:
                 )
                 fits = fits or not rule.is_enabled
             if not fits:
-                raise ValueError(
+                raise Conflict(
                     f"there is no target {name} that it may use: add one with `objstore-node target add`"
                 )
 

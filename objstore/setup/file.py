@@ -21,8 +21,9 @@ import msgspec
 from objstore.config.sources import first_line
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.s3.aws_json import unique_members
+from objstore.s3.public_policies import ACCESS_LEVELS, public_policy
 from objstore.setup.problems import Problems, SetupError
-from objstore.setup.schema import Document, SecretSource, SetupFile
+from objstore.setup.schema import BucketPolicy, Document, SecretSource, SetupFile
 
 __all__ = ["Setup", "SetupError", "decode_setup", "load_setup", "parse_setup"]
 
@@ -48,6 +49,9 @@ class Setup:
                 found.setdefault(name, (key.access_key, self.secrets[key.access_key]))
         return found
 
+    def key_pairs(self) -> list[tuple[str, str]]:
+        return list(self.secrets.items())
+
     def encode(self) -> str:
         """Return the form for the admin API, with the secrets. Compression fits thousands of users into one request."""
         return base64.b64encode(zlib.compress(msgspec.json.encode(self))).decode()
@@ -61,16 +65,26 @@ def decode_setup(text: str) -> Setup:
         raise SetupError(f"the server's release cannot read the setup: {error}") from None
 
 
-def load_setup(path: Path | str, read_secret: Callable[[SecretSource], str] | None = None) -> Setup:
-    """Raises `SetupError`. `read_secret` replaces the reading of variables and secret files."""
-    folder, problems, secrets = Path(path).parent, Problems(), {}
-    read_secret = read_secret or partial(_read_secret, folder)
+def load_setup(
+    path: Path | str,
+    read_secret: Callable[[SecretSource], str] | None = None,
+    *,
+    before_read: Callable[[Path], None] = lambda _: None,
+) -> Setup:
+    """Raises `SetupError`. `read_secret` replaces the reading of variables and secret files. `before_read` gets each file."""
+    problems, secrets = Problems(), {}
+
+    def located(name: str) -> Path:
+        before_read(found := Path(path).parent / name)
+        return found
+
+    read_secret = read_secret or partial(_read_secret, located)
     with problems.at(str(path)):
-        file = parse_setup(_read(Path(path)), lambda name: _read(folder / name))
+        file = parse_setup(_read(located(Path(path).name)), lambda name: _read(located(name)))
         for section, name, key in file.key_pairs():
             with problems.at(f"{section}.{name}.secret_key"):
                 if key.secret_key:
-                    secrets[key.access_key] = _printable(read_secret(key.secret_key))
+                    secrets[key.access_key] = _printable(read_secret(_one_form(key.secret_key)))
     problems.require_none()
     return Setup(file, secrets)
 
@@ -81,7 +95,7 @@ def parse_setup(text: str, read: Callable[[str], str]) -> SetupFile:
     reader = _Reader(read)
     file: SetupFile = reader.convert(syntax, SetupFile, "")
     reader.problems.require_none()
-    if file == SetupFile(schema=file.schema):
+    if file == SetupFile(schema=file.schema, serial=file.serial):
         raise ValueError("the file declares nothing")
     msgspec.json.encode(file)  # Raises for an escape that is half of a surrogate pair.
     return file
@@ -101,6 +115,8 @@ class _Reader:
         with self.problems.at(place or "the top level"):
             if kind == Document:
                 return self._document(value)
+            if kind == BucketPolicy:
+                return self._bucket_policy(value, place)
             if kind == list[Document]:
                 return [self._document(one) for one in _checked(value, list)]
             if kind is SecretSource and not isinstance(value, dict):
@@ -125,14 +141,35 @@ class _Reader:
             raise ValueError(f"it needs {' and '.join(missing)}")
         return kind(**values)
 
+    def _bucket_policy(self, value: Any, place: str) -> Any:
+        """An access level stands for the policy that `mc anonymous set` writes."""
+        if not isinstance(value, str) or not value.isalpha():
+            return self._document(value)
+        if value not in ACCESS_LEVELS:
+            raise ValueError('expected "download", "upload", "public", "private" or AWS\'s JSON')
+        bucket = place.removeprefix("buckets.").removesuffix(".policy")
+        return json.loads(public_policy(bucket, value) or "{}")
+
     def _document(self, value: Any) -> Any:
+        subject = "the string"
         if isinstance(value, dict) and value.keys() == {"file"}:
+            subject = f"the file {value['file']}"
             value = self._read(_checked(value["file"], str))
         if isinstance(value, str):
             if not plain(value).startswith("{"):
-                raise ValueError('expected AWS\'s JSON, as a table, a string or { file = "PATH" }')
+                raise ValueError(_not_an_object(subject, plain(value)))
             value = _parse(value, is_json=True)
         return msgspec.to_builtins(_checked(value, dict))  # TOML's dates become text.
+
+
+def _not_an_object(subject: str, text: str) -> str:
+    if not text:
+        return f"{subject} is empty"
+    if text.startswith("["):
+        return f'{subject} is a JSON list. AWS\'s JSON is an object, such as {{"Rules": [...]}} or {{"Statement": [...]}}'
+    if text.startswith(("#", "//", "/*")):
+        return f"{subject} starts with a comment, which JSON does not allow"
+    return f'{subject} is not a JSON object. Write AWS\'s JSON as a table, a string or {{ file = "PATH" }}'
 
 
 @cache
@@ -171,11 +208,15 @@ def _read(path: Path) -> str:
     return decode(data)
 
 
-def _read_secret(folder: Path, source: SecretSource) -> str:
-    if source.file and not source.env:
-        return first_line(str(folder / os.path.expanduser(source.file)))  # noqa: PTH111 - it does not raise
-    if source.file or not _VARIABLE.fullmatch(source.env):
+def _one_form(source: SecretSource) -> SecretSource:
+    if source.env if source.file else not _VARIABLE.fullmatch(source.env):
         raise ValueError(_SECRET_FORMS)
+    return source
+
+
+def _read_secret(located: Callable[[str], Path], source: SecretSource) -> str:
+    if source.file:
+        return first_line(str(located(os.path.expanduser(source.file))))  # noqa: PTH111 - it does not raise
     if not (secret := plain(os.environ.get(source.env, ""))):
         raise ValueError(
             f"the variable {source.env} is not set, or is empty; to keep an existing secret, remove secret_key"

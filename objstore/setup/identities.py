@@ -30,6 +30,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
 from objstore.setup import schema
 from objstore.setup.file import Setup
+from objstore.setup.ledger import Ledger
 from objstore.setup.narrowing import Narrowing
 from objstore.setup.plan import (
     KeyPair,
@@ -40,7 +41,10 @@ from objstore.setup.plan import (
     Step,
     differences,
 )
+from objstore.setup.problems import Conflict
 from objstore.setup.records import DENY_ALL, SECTIONS, Records
+from objstore.setup.returns import Returns
+from objstore.setup.set_aside import SetAside
 from objstore.setup.store import Store
 from objstore.setup.values import compact, parse_limit
 
@@ -51,14 +55,28 @@ _YEARS: Final = range(1971, 9999)
 class IdentityPlanner:
     """Builds the records that a file declares in `after`, and compares them with those in `before`."""
 
-    def __init__(self, store: Store, setup: Setup, plan: Plan, before: Records) -> None:
+    def __init__(
+        self,
+        store: Store,
+        setup: Setup,
+        plan: Plan,
+        before: Records,
+        set_aside: SetAside,
+        ledger: Ledger,
+    ) -> None:
         self._store, self._setup, self._plan, self._before = store, setup, plan, before
+        self._set_aside, self._ledger = set_aside, ledger
         self._directory, self._now = store.directory, store.directory.now()
         self._account = store.root.identity.canonical_id
         self._wanted = {kind: getattr(setup.file, section) for kind, section in SECTIONS.items()}
         self._free_keys: set[str] = set()
         """The access keys in the store that the file may assign."""
         self._assigned_keys: set[str] = set()
+        self._returning: dict[tuple[Kind, str], Any] = {}
+        """The declared records that were set aside, or that get a key back."""
+        self._grantable: set[KeyPair] = set()
+        """The key pairs that were not revoked: those that are active, were set aside while active, or are new."""
+        self._is_known_file = False
         self.after = Records(store, dict(before.items))
 
     async def plan(self) -> None:
@@ -70,14 +88,32 @@ class IdentityPlanner:
             if old and not is_wanted:
                 del after.items[kind, name.lower()]
         self._free_keys = {access_key for access_key, _ in plan.stored_keys}
+        returns = await self._recall()
         for kind, name, is_wanted in entities:
             with plan.problems.at(f"{SECTIONS[kind]}.{name}"):
                 (self._declare if is_wanted else self._require_unused)(kind, name)
             await asyncio.sleep(0)
+        for account in returns.undeclared(after):
+            after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
+            entities.append((Kind.SERVICE_ACCOUNT, account.name, True))
         names = Records(self._store, before.items | after.items)
         for kind, name, _ in entities:
             self._compare(kind, name, names)
             await asyncio.sleep(0)
+        returns.plan_copies(plan, before, after)
+
+    async def _recall(self) -> Returns:
+        """Find out what earlier runs have set aside, and which of the declared keys were revoked."""
+        stored = self._plan.stored_keys
+        unseen = await self._ledger.unseen({*self._setup.key_pairs()} - stored.keys())
+        returns = Returns(self._store, self._setup, self._set_aside, unseen)
+        self._returning = returns.declared(self._before)
+        pairs = dict.fromkeys(unseen, True)
+        for record in self._returning.values():
+            pairs |= self._pairs(record)
+        self._grantable = {pair for pair, is_active in (pairs | stored).items() if is_active}
+        self._is_known_file = await self._ledger.has_had(self._setup.file)
+        return returns
 
     def _owned(self, kind: Kind) -> set[str]:
         """A removed user takes all its service accounts with it."""
@@ -106,7 +142,7 @@ class IdentityPlanner:
         if reference in self._directory.ldap.attached(self._account):
             holders.append("an LDAP user or group")
         if holders:
-            raise ValueError(
+            raise Conflict(
                 f"it has left the file, but {holders[0]} still has it: detach it, or declare it again"
             )
 
@@ -117,10 +153,13 @@ class IdentityPlanner:
         old = self.after.items.get(key) or self._before.items.get(key)
         if old and old.name != name:
             self.after.items.setdefault(key, replace(old, name=name))
-            raise ValueError(f"its name differs from {old.name} only in case")
+            error = ValueError if old.name in self._wanted[kind] else Conflict
+            raise error(f"its name differs from {old.name} only in case")
+        old = self._returning.get(key, old)
         declared = self._wanted[kind][name]
         if kind is Kind.SERVICE_ACCOUNT:
-            self.after.items[key] = self._service_account(name, old, declared)
+            if (account := self._service_account(name, old, declared)).keys:
+                self.after.items[key] = account
             return
         # If the declaration is invalid, the blank record prevents further errors where it is used.
         self.after.items[key] = old = old or self._blank(kind, name)
@@ -146,8 +185,11 @@ class IdentityPlanner:
     def _user(self, old: Entity, user: schema.User) -> Entity:
         keys = self._keys(old.name, old.keys, user)
         lost = {key.access_key for key in old.keys} - {key.access_key for key in keys}
-        if lost and old.name not in self._owned(Kind.USER):
-            raise ValueError(
+        is_adopted = self._before.find(Kind.USER, old.name) and old.name not in self._owned(
+            Kind.USER
+        )
+        if lost and is_adopted:
+            raise Conflict(
                 f"the user exists with the key {min(lost)}: name it in access_key or second_key, or remove the key first"
             )
         return replace(
@@ -199,24 +241,46 @@ class IdentityPlanner:
     def _keys(
         self, name: str, old: tuple[AccessKey, ...], holder: schema.User | schema.ServiceAccount
     ) -> tuple[AccessKey, ...]:
-        directory, stored, keys = self._directory, {key.access_key: key for key in old}, []
+        directory, stored = self._directory, {key.access_key: key for key in old}
+        keys: list[AccessKey] = []
         for declared in holder.key_pairs(name):
             check_access_key(access_key := declared.access_key)
-            is_foreign = directory.is_key_taken(access_key) and access_key not in self._free_keys
-            if is_foreign or access_key in self._assigned_keys:
+            if access_key in self._assigned_keys:
                 raise ValueError(f"the access key {access_key} is already in use")
+            if directory.is_key_taken(access_key) and access_key not in self._free_keys:
+                raise Conflict(f"the access key {access_key} is already in use")
             self._assigned_keys.add(access_key)
             key = stored.get(access_key) or AccessKey(access_key, b"", self._now)
             if access_key in self._setup.secrets:
                 key = with_secret(directory, key, self._setup.secrets[access_key])
-            elif access_key not in stored:
-                raise ValueError(
+            is_active = holder.enabled and declared.enabled
+            if self._stays_revoked(key, is_active=is_active):
+                self._withhold(access_key)
+                keys += filter(None, [stored.get(access_key)])
+            elif not key.secret:
+                raise Conflict(
                     f'the new key {access_key} needs secret_key = {{ env = "VARIABLE" }}'
                 )
-            if key.is_active != (is_active := holder.enabled and declared.enabled):
-                key = with_status(directory, key, is_active=is_active)
-            keys.append(key)
+            elif key.is_active != is_active:
+                keys.append(with_status(directory, key, is_active=is_active))
+            else:
+                keys.append(key)
         return tuple(keys)
+
+    def _stays_revoked(self, key: AccessKey, *, is_active: bool) -> bool:
+        """A key without any secret must have existed if the store has applied this file before."""
+        if not self._plan.is_unattended:
+            return False
+        if not key.secret:
+            return self._is_known_file
+        pair = key.access_key, self._directory.unsealed(key) or ""
+        return is_active and pair not in self._grantable
+
+    def _withhold(self, access_key: str) -> None:
+        self._plan.withheld.append(access_key)
+        self._plan.warnings.append(
+            f"The key {access_key} was removed, disabled or given another secret. A start does not restore it."
+        )
 
     def _text(self, document: object, **more: str) -> str:
         parameters = Parameters({"PolicyDocument": compact(document), **more})

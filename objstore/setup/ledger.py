@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from time import monotonic
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from objstore.cluster.control.keys import SETUP_KEY, SETUP_LOCK_KEY, SETUP_MARKS, SETUP_STARTS
-from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore
+from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore, Item
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import OperationAborted, Unavailable
+from objstore.model.plural import counted
 from objstore.model.versioned import RecordCodec
-from objstore.setup.plan import Owned
+from objstore.setup.plan import KeyPair, Owned
 from objstore.setup.problems import SetupError
+
+if TYPE_CHECKING:
+    from objstore.setup.file import Setup
 
 ABANDONED_S: Final = 45.0
 """A lock that is not renewed for this long is taken over. It exceeds the time for which a write can wait."""
@@ -32,14 +36,33 @@ class LastRun(msgspec.Struct, frozen=True, array_like=True):
     is_complete: bool = False
     file_digest: str = ""
     """Unlike `digest`, it omits the secrets."""
+    serial: int = 0
+    withheld: tuple[str, ...] = ()
+    """The declared access keys that a server's start has left revoked."""
 
 
 _CODEC: Final = RecordCodec(LastRun, version=1)
 
 
-async def is_unfinished(control: ControlStore) -> bool:
-    """Uses `list`, which needs no etcd."""
-    return any(not _CODEC.decode(item.value).is_complete for item in await control.list(SETUP_KEY))
+def decode_run(item: Item) -> LastRun:
+    return _CODEC.decode(item.value)
+
+
+async def last_run_problems(control: ControlStore) -> list[str]:
+    """Return the texts for the health report. Uses `list`, which needs no etcd."""
+    texts = []
+    for run in map(decode_run, await control.list(SETUP_KEY)):
+        if not run.is_complete:
+            texts.append(
+                "a setup file is only partly applied. If no run is in progress, repeat `objstore-node apply FILE`"
+            )
+        if run.withheld:
+            texts.append(
+                f"the setup file declares {counted(len(run.withheld), 'revoked key')}, which a start does not restore; "
+                "the server's log names each. Change its secret or remove it from the file, "
+                "or restore it with `objstore-node apply FILE`"
+            )
+    return texts
 
 
 class Ledger:
@@ -54,22 +77,38 @@ class Ledger:
 
     async def last_run(self) -> LastRun:
         item = await self._control.get(SETUP_KEY)
-        return _CODEC.decode(item.value) if item else LastRun()
+        return decode_run(item) if item else LastRun()
+
+    def is_complete_run_of(self, run: LastRun, setup: Setup) -> bool:
+        return run.is_complete and run.digest == self.digest(setup)
 
     async def save(self, run: LastRun) -> None:
         if len(value := _CODEC.encode(run)) > VALUE_BYTES_MAX:
             raise SetupError("the names in the file exceed 1 MiB: declare fewer buckets or users")
         await self._control.put(SETUP_KEY, value)
 
-    async def last_start(self, node: str) -> str | None:
-        """Return the digest of the setup with which a node last started."""
+    async def is_new_to_node(self, node: str, setup: Setup) -> bool:
+        """Return whether a file differs from the last one that the node shared with the store, or from all, if there is none."""
+        known = await self._node_file(node)
+        if known is None:
+            return not await self.has_had(setup.file)
+        return known not in (
+            self.digest(setup.file),
+            self.digest(setup),
+        )  # 0.5.0 stored the second.
+
+    async def save_node_file(self, node: str, file: object) -> None:
+        if await self._node_file(node) != (digest := self.digest(file)):
+            with suppress(Unavailable):  # A node must be able to start without etcd.
+                await self._control.put(SETUP_STARTS + self.digest(node), digest.encode())
+
+    async def _node_file(self, node: str) -> str | None:
         items = await self._control.list(SETUP_STARTS + self.digest(node))
         return items[0].value.decode() if items else None
 
-    async def save_start(self, node: str, setup: object) -> None:
-        if await self.last_start(node) != (digest := self.digest(setup)):
-            with suppress(Unavailable):  # A node must be able to start without etcd.
-                await self._control.put(SETUP_STARTS + self.digest(node), digest.encode())
+    async def unseen(self, pairs: Iterable[KeyPair]) -> set[KeyPair]:
+        """Return the key pairs that no run has found or made valid."""
+        return {pair for pair in pairs if not await self.has_had(pair)}
 
     async def has_had(self, value: object) -> bool:
         return bool(await self._control.list(SETUP_MARKS + self.digest(value)))

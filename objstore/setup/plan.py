@@ -24,6 +24,7 @@ KeyPair: TypeAlias = tuple[str, str]
 class Stage(IntEnum):
     """The order of writes."""
 
+    SET_ASIDE = auto()
     REVOKE = auto()
     CONFIGURE = auto()
     NARROW = auto()
@@ -63,15 +64,44 @@ class SetupChange(Struct, frozen=True):
 class Plan:
     """The planners of identities and buckets add to it."""
 
-    owned: Owned
+    previous: Owned
     """What earlier files declared."""
+    serial: int = 0
+    """The serial of the previous file, if its run is complete."""
+    is_unattended: bool = False
+    """Whether a server's start makes the run. It sets aside what it removes, and restores no revoked key."""
+    owned: Owned = field(init=False)
+    """`previous`, and the temporary settings of this run."""
     problems: Problems = field(default_factory=Problems)
     declared: Owned = field(default_factory=dict)
     changes: list[SetupChange] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    """The parts of the file that probably do not mean what their author wanted."""
+    withheld: list[str] = field(default_factory=list)
+    """The declared access keys that stay revoked."""
     steps: list[Step] = field(default_factory=list)
     stored_keys: dict[KeyPair, bool] = field(default_factory=dict)
     """The present keys of the declared and removed identities, and whether each is active."""
+
+    def __post_init__(self) -> None:
+        self.owned = {place: set(names) for place, names in self.previous.items()}
+
+    def messages(self) -> list[str]:
+        return [*self.notes, *(f"Warning: {text}" for text in self.warnings)]
+
+    def no_longer_declared(self) -> list[str]:
+        """Return the places of the identities, buckets and bucket settings that have left the file."""
+        return sorted(
+            f"{place}.{name}"
+            for place, names in self.previous.items()
+            for name in names - self.declared.get(place, set())
+        )
+
+    def is_unrelated(self) -> bool:
+        """Return whether the file removes identities and shares no name with the previous one, as another team's file does."""
+        shares = any(names & self.declared.get(key, set()) for key, names in self.previous.items())
+        return not shares and any(change.action == "remove" for change in self.changes)
 
     def ordered_steps(self) -> list[Step]:
         is_atomic = sum(step.stage in (Stage.BUCKETS, Stage.GRANT) for step in self.steps) == 1

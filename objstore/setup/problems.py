@@ -21,31 +21,44 @@ class SetupError(StartupError):
         super().__init__(*map(printable, causes), next_step="correct the setup file, and try again")
 
 
+class SetupConflict(SetupError):
+    """A setup file is valid, but does not fit this store."""
+
+
+class Conflict(ValueError):
+    """A problem that depends on the store. In another store, the same declaration can be right."""
+
+
 class Problems:
     """Collects the errors of independent checks."""
 
     def __init__(self) -> None:
-        self._found: list[str] = []
+        self.invalid: list[str] = []
+        self.conflicts: list[str] = []
 
     @contextmanager
-    def at(self, place: str) -> Iterator[None]:
+    def at(self, place: str, *, depends_on_store: bool = False) -> Iterator[None]:
         """Record an error of the block, and continue after it. A fault of the store is not the file's, and is raised."""
+        found = self.conflicts if depends_on_store else self.invalid
         try:
             yield
         except (Unavailable, Corrupt):
             raise
         except ObjstoreError as error:
-            self._found.append(f"{place}: {cause_of(error)}")
+            found.append(f"{place}: {cause_of(error)}")
         except RecursionError:
-            self._found.append(f"{place}: it is nested too deeply")
+            self.invalid.append(f"{place}: it is nested too deeply")
+        except Conflict as error:
+            self.conflicts.append(f"{place}: {error}")
         except ValueError as error:
-            self._found.append(f"{place}: {error}")
+            found.append(f"{place}: {error}")
 
     def require_none(self) -> None:
-        if more := self._found[_SHOWN_MAX:]:
-            raise SetupError(*self._found[:_SHOWN_MAX], f"and {len(more):,} more")
-        if self._found:
-            raise SetupError(*self._found)
+        found = self.invalid + self.conflicts
+        if more := found[_SHOWN_MAX:]:
+            found[_SHOWN_MAX:] = [f"and {len(more):,} more"]
+        if found:
+            raise (SetupError if self.invalid else SetupConflict)(*found)
 
 
 def cause_of(error: ObjstoreError) -> str:

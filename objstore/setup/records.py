@@ -15,6 +15,7 @@ from objstore.iam.record_store import CODECS
 from objstore.iam.records import Entity, Kind, ManagedPolicy, ServiceAccount, item_key
 from objstore.model.instant import MS_PER_SECOND
 from objstore.setup import schema
+from objstore.setup.problems import Conflict
 from objstore.setup.store import Store
 from objstore.setup.values import show_limit
 
@@ -54,7 +55,7 @@ class Records:
 
     def require(self, kind: Kind, name: str) -> Any:
         if (record := self.find(kind, name)) is None:
-            raise ValueError(f"it needs the {kind.value} {name}: declare it in {SECTIONS[kind]}")
+            raise Conflict(f"it needs the {kind.value} {name}: declare it in {SECTIONS[kind]}")
         return record
 
     def arn(self, policy: str) -> str:

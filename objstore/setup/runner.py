@@ -1,4 +1,4 @@
-"""Application of a setup file: on command, which always wins, or at a server's start, which never goes back in time."""
+"""Application of a setup file: on command, which always wins, or at a server's start, which the next file can undo."""
 
 from __future__ import annotations
 
@@ -7,25 +7,24 @@ from typing import Final
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import ObjstoreError, UpgradeIncomplete
-from objstore.model.features import SETUP_FILES
+from objstore.model.features import REVERSIBLE_STARTS, SETUP_FILES, Feature
+from objstore.model.instant import Instant
 from objstore.setup.buckets import BucketPlanner
 from objstore.setup.file import Setup
 from objstore.setup.identities import IdentityPlanner
 from objstore.setup.ledger import LastRun, Ledger, RunLock
-from objstore.setup.plan import Plan
+from objstore.setup.plan import Plan, Stage
+from objstore.setup.policy_review import review_policies
 from objstore.setup.problems import cause_of
 from objstore.setup.records import Records
+from objstore.setup.set_aside import SetAside
 from objstore.setup.store import Store
 
-_FEW: Final = 3
+_OLDER_NODE: Final = "a node runs an older release; `objstore-node cluster status` shows which"
 
 
 class OutdatedSetup(Exception):
     """A server does not apply this file at its start. The message says why."""
-
-
-class SuspectSetup(OutdatedSetup):
-    """The file may be new, so that an operator expects its other changes."""
 
 
 class SetupRunner:
@@ -34,82 +33,95 @@ class SetupRunner:
     def __init__(self, store: Store, node: str) -> None:
         """`node` is empty on a standalone server."""
         self.store, self._node = store, node
-        self._ledger = Ledger(store.control, store.directory.sealer)
+        self.ledger = Ledger(store.control, store.directory.sealer)
         self._lock = RunLock(store.control, node)
 
-    async def plan(self, setup: Setup) -> Plan:
-        plan = await self._compare(setup)
+    async def plan(self, setup: Setup, *, is_unattended: bool = False) -> Plan:
+        plan = await self.compare(setup, is_unattended=is_unattended)
         plan.problems.require_none()
-        if not await FeatureGate(self.store.control).is_supported(SETUP_FILES):
-            raise UpgradeIncomplete(
-                "a node runs an older release; `objstore-node cluster status` shows which"
-            )
+        if not await FeatureGate(self.store.control).is_supported(_feature_of(setup, plan)):
+            raise UpgradeIncomplete(_OLDER_NODE)
         return plan
 
     async def apply(self, setup: Setup) -> Plan:
-        plan = await self.plan(setup)
-        if plan.steps or not await self.is_applied(setup):
+        plan, last = await self.plan(setup), await self.ledger.last_run()
+        if plan.steps or last.withheld or not self.ledger.is_complete_run_of(last, setup):
             async with self._lock.held():
                 await self._run(setup, plan := await self.plan(setup))
         return plan
 
     async def apply_at_start(self, setup: Setup) -> Plan | None:
-        """Return None if the file was applied before. Raises `OutdatedSetup`."""
-        if not await self._is_due(setup):  # An ordinary restart needs no etcd.
-            return None
-        async with self._lock.held():
-            if not await self._is_due(setup):
-                return None
-            plan = await self._compare(setup)
-            await self._require_no_revoked_key(plan)
-            plan.problems.require_none()
-            _require_few_removals(plan)
-            await self._ledger.save_start(self._node, setup)
-            await self._run(setup, plan)
+        """Return None if the file is the applied one. Raises `OutdatedSetup`."""
+        plan = None
+        if await self._is_due(setup):  # An ordinary restart needs no etcd.
+            async with self._lock.held():
+                if await self._is_due(setup):
+                    plan = await self.plan(setup, is_unattended=True)
+                    _require_serial_for_removals(setup, plan)
+                    await self._run(setup, plan)
+        await self.remember(setup)
         return plan
 
-    async def _require_no_revoked_key(self, plan: Plan) -> None:
-        for place, pair in ((step.place, pair) for step in plan.steps for pair in step.keys):
-            is_known = pair in plan.stored_keys or await self._ledger.has_had(pair)
-            if is_known and not plan.stored_keys.get(pair):
-                raise SuspectSetup(f"it would restore a revoked key of {place}")
+    async def remember(self, setup: Setup) -> None:
+        """Record that this node has the store's file, so that any other file counts as an edit."""
+        await self.ledger.save_node_file(self._node, setup.file)
 
-    async def is_applied(self, setup: Setup) -> bool:
-        last = await self._ledger.last_run()
-        return last.is_complete and last.digest == self._ledger.digest(setup)
+    async def has_content(self, started_at: Instant) -> bool:
+        """Return whether the store had anything to serve before this start."""
+        if (await self.ledger.last_run()).is_complete or (await Records.read(self.store)).items:
+            return True
+        async for bucket in self.store.registry.scan():
+            if bucket.created < started_at:
+                return True
+        return False
 
     async def _is_due(self, setup: Setup) -> bool:
-        last = await self._ledger.last_run()
-        if last.digest == self._ledger.digest(setup):
-            await self._ledger.save_start(self._node, setup)
+        ledger, last = self.ledger, await self.ledger.last_run()
+        if last.digest == ledger.digest(setup):
             return not last.is_complete
-        if last.digest == await self._ledger.last_start(self._node):
-            return True  # This node had the current file, so an earlier content is a reverted edit.
-        # An old file stays old if its secrets are rotated.
-        changed = setup if last.file_digest == self._ledger.digest(setup.file) else setup.file
-        if await self._ledger.has_had(changed):
-            await self._ledger.save_start(self._node, setup)
-            raise OutdatedSetup("a newer setup has replaced it")
+        if last.file_digest == ledger.digest(setup.file):  # Only the secrets differ.
+            if last.withheld or not last.is_complete or await ledger.unseen(setup.key_pairs()):
+                return True
+            raise OutdatedSetup("it has a secret that was replaced")
+        if setup.file.serial < last.serial:
+            raise OutdatedSetup(
+                f"its serial is {setup.file.serial or 'missing'}, and the applied file has {last.serial}"
+            )
+        if not await ledger.is_new_to_node(self._node, setup):
+            raise OutdatedSetup("another file has replaced it, and this node's copy is unchanged")
         return True
 
-    async def _compare(self, setup: Setup) -> Plan:
-        plan = Plan((await self._ledger.last_run()).owned)
-        identities = IdentityPlanner(self.store, setup, plan, await Records.read(self.store))
+    async def compare(self, setup: Setup, *, is_unattended: bool = False) -> Plan:
+        """Return the plan, with its problems."""
+        last = await self.ledger.last_run()
+        plan = Plan(last.owned, last.serial if last.is_complete else 0, is_unattended=is_unattended)
+        before = await Records.read(self.store)
+        set_aside = await SetAside.read(self.store)
+        identities = IdentityPlanner(self.store, setup, plan, before, set_aside, self.ledger)
         await identities.plan()
         await BucketPlanner(self.store, setup.file.buckets, plan, identities.after).plan()
+        await review_policies(self.store, setup.file, plan)
         return plan
 
     async def _run(self, setup: Setup, plan: Plan) -> None:
         """Claim everything first, so that the next file also removes what an interrupted run has created."""
-        ledger = self._ledger
-        run = partial(LastRun, ledger.digest(setup), file_digest=ledger.digest(setup.file))
-        await FeatureGate(self.store.control).require(SETUP_FILES)
+        ledger = self.ledger
+        run = partial(
+            LastRun,
+            ledger.digest(setup),
+            file_digest=ledger.digest(setup.file),
+            serial=setup.file.serial,
+            withheld=tuple(plan.withheld),
+        )
+        await FeatureGate(self.store.control).require(_feature_of(setup, plan))
         claimed = plan.owned | {
             key: names | plan.owned.get(key, set()) for key, names in plan.declared.items()
         }
         await self._lock.renew()
         await ledger.save(run(claimed))
-        for value in (setup, setup.file, *plan.stored_keys):
+        if plan.is_unattended:
+            await self.remember(setup)
+        for value in (setup.file, *plan.stored_keys):
             await self._lock.renew()
             await ledger.mark(value)
         for step in plan.ordered_steps():
@@ -124,14 +136,15 @@ class SetupRunner:
         await ledger.save(run(plan.declared, is_complete=True))
 
 
-def _require_few_removals(plan: Plan) -> None:
-    """A truncated TOML file can be valid, and a later start would not restore the keys."""
-    had, declared = plan.owned.get("users", set()), plan.declared["users"]
-    removed = len(had - declared)
-    if removed and (not declared or removed > max(_FEW, len(had) // 2)):
-        raise SuspectSetup(
-            f"it may be truncated, because it would remove {removed} of {len(had)} users"
-        )
+def _feature_of(setup: Setup, plan: Plan) -> Feature:
+    sets_aside = any(step.stage is Stage.SET_ASIDE for step in plan.steps)
+    return REVERSIBLE_STARTS if sets_aside or plan.withheld or setup.file.serial else SETUP_FILES
+
+
+def _require_serial_for_removals(setup: Setup, plan: Plan) -> None:
+    """A truncated copy has the serial of the complete file. Only the complete one can replace the other."""
+    if plan.serial and setup.file.serial == plan.serial and (left := plan.no_longer_declared()):
+        raise OutdatedSetup(f"{left[0]} has left it, but its serial is still {plan.serial}")
 
 
 def failure_of(error: ObjstoreError) -> str:

@@ -16,9 +16,17 @@ ROOT_USER: Final = ":root"
 
 _DOCUMENT: Final = Meta(description='AWS\'s JSON, as a table, a string or { file = "PATH" }.')
 Document: TypeAlias = Annotated[dict[str, Any] | str, _DOCUMENT]
+_BUCKET_POLICY: Final = Meta(
+    description='The anonymous access ("download", "upload", "public" or "private"), or a document with AWS\'s JSON.'
+)
+BucketPolicy: TypeAlias = Annotated[dict[str, Any] | str, _BUCKET_POLICY]
 Size: TypeAlias = Annotated[int | str, Meta(description='Bytes, or a size such as "10GiB".')]
-Duration: TypeAlias = Annotated[int | str, Meta(description='Seconds, or a duration such as "7d".')]
+Duration: TypeAlias = Annotated[
+    int | str, Meta(description='A duration such as "7d". A number without a unit means seconds.')
+]
 _Policies: TypeAlias = Annotated[list[str], Meta(max_length=ATTACHED_MAX)]
+_SERIAL: Final = "Raise it with each edit. A start skips a file with a lower serial, and removes nothing with the same one."
+_Serial: TypeAlias = Annotated[int, Meta(ge=0, lt=10**18, description=_SERIAL)]
 _Label: TypeAlias = Annotated[str, Meta(max_length=256)]
 
 
@@ -65,7 +73,7 @@ class Bucket(_Table, frozen=True):
     restore_window: Duration | None = None
     change_feed: Duration | None = None
     snapshot_schedules: dict[str, Schedule] | None = None
-    policy: Document | None = None
+    policy: BucketPolicy | None = None
     public_access_block: Document | None = None
     ownership_controls: Document | None = None
     cors: Document | None = None
@@ -136,6 +144,7 @@ class ServiceAccount(_Table, frozen=True):
 class SetupFile(_Table, frozen=True):
     """The buckets and identities of an objstore, by name."""
 
+    serial: _Serial = 0
     buckets: dict[str, Bucket] = {}
     policies: dict[str, Document] = {}
     groups: dict[str, Group] = {}

@@ -30,6 +30,8 @@ class Store:
     handlers: Mapping[str, Handler]
     control: ControlStore
     directory: Directory
+    has_account: Callable[[str], bool]
+    """Takes an account ID of 12 digits."""
     registry: BucketRegistry
     keys: KeyService
     buckets: BucketService

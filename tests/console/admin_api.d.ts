@@ -1001,6 +1001,7 @@ declare namespace Api {
   type SetupResult = {
     changes: Array<SetupChange>;
     notes: Array<string>;
+    is_unrelated: boolean;
   };
   type Shard = {
     number: number;

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore.config.sources import load_settings
+from objstore.model.startup import StartupError
 from objstore.setup.file import SetupError, load_setup
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
@@ -65,6 +67,45 @@ def test_the_commands_on_a_server_with_workers(tmp_path):
         assert "lifecycle" in schema["$defs"]["Bucket"]["properties"]
 
 
+def test_another_teams_file_does_not_replace_the_first(tmp_path):
+    other = tmp_path / "other.toml"
+    other.write_text('[users.billing]\nsecret_key = { env = "APP_SECRET_KEY" }')
+    with MixedCluster(tmp_path, nodes=1, tuned=TINY) as server:
+        twice = server.run(CURRENT, "serve", str(tmp_path), *OPTIONS, "--setup-file", str(other))
+        assert (twice.returncode, "one setup file" in twice.stderr) == (2, True)
+        server.start_all(options=OPTIONS)
+        assert "add --yes" in command(server, "apply", other, code=2)
+        check_permissions(server, 0)
+        assert "remove users.app" in command(server, "apply", other, "--yes")
+
+
+def test_a_file_may_name_a_variable_that_looks_like_a_setting(tmp_path):
+    (file := tmp_path / "setup.toml").write_text("users.a.secret_key.env = 'OBJSTORE_A_SECRET'")
+    environ = {"OBJSTORE_SETUP_FILE": str(file), "OBJSTORE_A_SECRET": "hush"}
+    assert load_settings(flags={}, environ=environ).s3.setup_file == file
+    with pytest.raises(StartupError, match="OBJSTORE_B_SECRET is not a setting"):
+        load_settings(flags={}, environ=environ | {"OBJSTORE_B_SECRET": "hush"})
+
+
+def test_a_check_needs_no_store_and_no_secret(tmp_path, monkeypatch):
+    monkeypatch.delenv("APP_SECRET_KEY")
+    file = tmp_path / "setup.toml"
+
+    def check(text, *options):
+        file.write_text(text)
+        done = machine.run(CURRENT, "setup", "check", str(file), *options)
+        return done.returncode, done.stdout + done.stderr
+
+    with MixedCluster(tmp_path, nodes=1) as machine:
+        assert check(EXAMPLE.read_text(), "--strict") == (0, f"{file} is valid.\n")
+        mistyped = EXAMPLE.read_text().replace('["write-uploads"]', '["write-upload"]')
+        code, text = check(mistyped)
+        assert (code, "needs the policy write-upload" in text) == (0, True)
+        assert check(mistyped, "--strict")[0] == 1
+        code, text = check(EXAMPLE.read_text().replace('"Allow"', '"Maybe"'))
+        assert (code, "policies.write-uploads: Invalid effect" in text) == (2, True)
+
+
 @pytest.mark.system
 def test_three_nodes_apply_it_once_and_an_old_file_restores_no_key(tmp_path, monkeypatch):
     require("etcd")
@@ -120,6 +161,11 @@ def test_files_from_windows_have_the_same_meaning(tmp_path, encoding):
         ("users.a.secret_key.env = 'hush/1'", "users.a.secret_key: write either"),
         ("buckets.a.versioning = true", 'buckets.a.versioning: expected "Enabled" or'),
         ("policies.a.file = 'none'", "policies.a: cannot read"),
+        ("serial = 3", "declares nothing"),
+        ("buckets.a.policy = 'downlaod'", 'buckets.a.policy: expected "download"'),
+        ("buckets.a.cors = '[]'", "buckets.a.cors: the string is a JSON list"),
+        ("policies.a = '// why'", "policies.a: the string starts with a comment"),
+        ("policies.a.file = '/dev/null'", "policies.a: the file /dev/null is empty"),
         ("[service_accounts.a]", "service_accounts.a: it needs user"),
     ],
 )

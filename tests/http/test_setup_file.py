@@ -1,4 +1,4 @@
-"""Setup files on an assembled node: what a run changes, interrupted runs, exports, and the rules of a start."""
+"""Setup files on an assembled node: what a run changes, interrupted runs and exports."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ import pytest
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.iam.records import account_id_of, account_named
 from objstore.model.errors import Unavailable
-from objstore.server.node import open_node
 from objstore.setup import ledger
 from objstore.setup.export import toml_lines
 from objstore.setup.file import Setup, parse_setup
-from tests.http.conftest import Clock, Web
+from objstore.testing.raw_client import RawCall
+from tests.http.conftest import HOST
 from tests.tiers import scaled
 
 EVERYTHING = Path(__file__).parents[1] / "fuzz/corpus/setup/everything"
@@ -317,6 +317,66 @@ def test_what_will_not_work_gets_a_note(run):
     run(story)
 
 
+def naming(principal, effect):
+    statement = allow(Effect=effect, Principal={"AWS": principal})
+    return {"buckets": {"box": {"policy": policy(statement)}}, "users": {"app": user()}}
+
+
+@pytest.mark.parametrize(
+    ("file", "warning"),
+    [
+        (
+            {"policies": {"p": policy(allow(Action="s3:GetObjects"))}},
+            "unknown action s3:GetObjects",
+        ),
+        ({"policies": {"p": policy(allow("box", Action="s3:GetObject"))}}, "none of its resources"),
+        ({"policies": {"p": policy(allow("bux/*", Action="s3:Get*"))}}, "bucket bux is not"),
+        (naming("000000000000", "Allow"), "no account 000000000000"),
+        (naming("arn:aws:iam::000000000000:user/other", "Deny"), "no account 000000000000"),
+        ({"buckets": {"box": {"restore_window": 7}}}, "means seconds"),
+        ({"buckets": {"box": {"change_feed": "600"}}}, "means seconds"),
+        ("[buckets.company.website]", '[buckets."company.website"]'),
+        ({"policies": {"p": policy(allow(), allow("later", Action="s3:CreateBucket"))}}, ""),
+        (naming(account_id_of(account_named("ann")), "Allow"), ""),
+        ({"buckets": {"box": {"restore_window": "7s", "change_feed": 3600}}}, ""),
+        ({"buckets": {"new": {"policy": "private"}}}, ""),
+    ],
+)
+def test_a_probable_slip_gets_a_warning(run, file, warning):
+    async def story(web):
+        notes = (await api(web, "POST setup", setup=setup_of(file).encode()))["notes"]
+        assert [warning in note for note in notes] == [True] * bool(warning), notes
+
+    run(story)
+
+
+def test_a_slip_that_would_lose_data_or_a_deny_is_an_error(run):
+    async def story(web):
+        copied = naming("arn:aws:iam::000000000000:user/app", "Deny")
+        assert f"write {USER_ARN}app" in await apply(web, copied, 400)
+        await apply(web, {"buckets": {"box": {"restore_window": "30d"}}})
+        assert "shorten it from 30d" in await apply(
+            web, {"buckets": {"box": {"restore_window": 7}}}, 400
+        )
+        assert await apply(web, {"buckets": {"box": {"restore_window": "7s"}}}) == ["update box"]
+
+    run(story)
+
+
+def test_a_public_bucket_takes_one_line(run):
+    async def story(web):
+        async def anonymous(method):
+            return (await web.send(RawCall(method, "/box/a", (), (("host", HOST),)))).status
+
+        await web.ask("PUT", "/box/a")
+        await apply(web, 'buckets.box.policy = "download"')
+        assert [await anonymous("GET"), await anonymous("DELETE")] == [200, 403]
+        await apply(web, 'buckets.box.policy = "private"')
+        assert await anonymous("GET") == 403
+
+    run(story)
+
+
 def test_an_abandoned_lock_is_taken_over(run, monkeypatch):
     async def story(web):
         await web.node.control.put("setup/lock", b"another node")
@@ -395,48 +455,3 @@ def test_the_work_for_an_unchanged_file_is_linear(run):
         assert 5 < await calls(web, 10 * count) / small < 11
 
     run(story)
-
-
-# --- starts
-
-
-@pytest.mark.parametrize("drives", [1, 3])
-def test_a_start_never_restores_a_revoked_key(settings_of, tmp_path, drives):
-    settings = settings_of(*(tmp_path / f"d{number}" for number in range(drives)))
-
-    def start(users, then=None, secrets=()):
-        setup = setup_of({"users": users, "buckets": {"box": {}}})
-        setup.secrets.update(secrets)
-
-        async def main():
-            async with open_node(settings, clock=(clock := Clock()), setup=setup) as node:
-                web = Web(node, clock, "root-key", "root-secret-0123456789")
-                valid = [
-                    name + n
-                    for name in ("amy", "bob")
-                    for n in "12"
-                    if await works(web, name, f"secret-{n}")
-                ]
-                assert ("setup" in node.readiness.notices()) == ("it would" in node.notices[-1])
-                if then:
-                    await then(web)
-                return " ".join(valid), node.notices[-1].startswith("NOT APPLIED")
-
-        return asyncio.run(main())
-
-    def revoke(web):
-        return api(web, "POST iam/DeleteAccessKey", UserName="amy", AccessKeyId="amy")
-
-    first, rotated = {"amy": user()}, {"amy": user("secret-2")}
-    assert start(first) == ("amy1", False)
-    assert start(first | {"bob": user()}) == ("amy1 bob1", False)
-    assert start(first, revoke) == ("amy1", False)
-    assert start(first) == ("", False)
-    assert start({"amy": user(tags={"edited": ""})}) == ("", True)
-    assert start(rotated, lambda web: apply(web, {"users": rotated | {"bob": user()}})) == (
-        "amy2",
-        False,
-    )
-    assert start(rotated) == ("amy2 bob1", True)
-    assert start(rotated, secrets={"amy": "rotated again"}) == ("amy2 bob1", True)
-    assert start({}) == ("amy2 bob1", True)

@@ -40,7 +40,7 @@ OWN_VERBS = {
     "replication": "resync",
     "root-key": "rotate",
     "scrub": "dismiss",
-    "setup": "export schema",
+    "setup": "check export schema",
     "snapshot": "credentials diff",
     "target": "skip",
     "warehouse": "rollback",

@@ -92,9 +92,14 @@ async def administration(
     config: Path | None,
     profile: str | None = None,
     is_reading: bool = False,
+    setup_file: Path | None = None,
 ) -> AsyncIterator[AdminClient]:
-    """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
-    flags = {"dirs": tuple(dirs)} if dirs else {}
+    """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached.
+
+    The variables that `setup_file` names are not mistaken for misspelled settings.
+    """
+    given = {"dirs": tuple(dirs), "setup_file": setup_file and str(setup_file)}
+    flags = {name: value for name, value in given.items() if value}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
     dirs = settings.storage.dirs if dirs else ()
     if url is None and not _is_store(settings):

@@ -48,6 +48,7 @@ def admin_command(
         @wraps(function)
         def run(*, data: tuple[Path, ...], **given: Any) -> int:
             where = {name: given.pop(name) for name in ("url", "config", "profile")}
+            where["setup_file"] = given.get("setup_file")
             is_reading = bool(given.get("dry_run")) or (reads(given) if callable(reads) else reads)
             reports_success = is_silent and given.pop("is_json")
             work: Callable[..., Awaitable[int | None]] = partial(function, **given)

@@ -1,4 +1,4 @@
-"""The commands for setup files: `apply`, `setup export` and `setup schema`."""
+"""The commands for setup files: `apply`, `setup check`, `setup export` and `setup schema`."""
 # ruff: noqa: PLC0415 - deferred imports keep `--help` fast
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.lifecycle import preview_rules
-from objstore.cli.confirmation import confirm, will_ask, yes_option
+from objstore.cli.confirmation import confirm, is_confirmed, will_ask, yes_option
 from objstore.cli.errors import RequestError, print_startup_error
 from objstore.cli.options import PATH, command_group, json_option, with_examples
 from objstore.cli.output import echo, echo_response
@@ -30,6 +30,7 @@ _REQUEST_BYTES_MAX: Final = 255 * 1024
 _IRREVERSIBLE: Final = ("lifecycle", "object_lock", "restore_window", "snapshot_schedules")
 _NEXT_STEPS: Final = {
     "InvalidSetup": "correct the setup file, and try again",
+    "UnrelatedSetup": "a store has one setup file: merge the two, or add --yes to replace it",
     "EntityTooLarge": "declare less, or give the file to the server with the setting setup_file",
     "AccessDenied": "use the root keys",
     "UpgradeIncomplete": "repeat the command after the upgrade",
@@ -38,7 +39,7 @@ _NEXT_STEPS: Final = {
 """For the errors that precede any change."""
 
 setup: Final = command_group(
-    "setup", "Write a setup file from the store, or its JSON Schema.", "setup export"
+    "setup", "Check a setup file, or write one from the store.", "setup export"
 )
 
 
@@ -47,20 +48,24 @@ setup: Final = command_group(
     "apply",
     "Make buckets, policies, groups and users match a setup file.\n\n"
     "FILE is TOML or JSON. A store has one such file: identities that have left it are removed. No bucket is ever deleted. "
+    "A file that shares no name with the previous one needs --yes, also in a script. "
     "The exit code is 1 if a dry run finds differences, and 2 after an error.",
     "apply setup.toml --dry-run",
     "apply setup.toml",
 )
-@click.argument("file", type=PATH)
+@click.argument("setup_file", metavar="FILE", type=PATH)
 @click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @yes_option
-async def apply(client: api.Client, /, *, file: Path, dry_run: bool, is_json: bool) -> int:
+async def apply(client: api.Client, /, *, setup_file: Path, dry_run: bool, is_json: bool) -> int:
     from objstore.setup.file import SetupError, load_setup
 
+    file = setup_file
     try:
         encoded = load_setup(file).encode()
         if not dry_run and will_ask():
             await _ask(client, encoded)
+        elif not dry_run and not is_confirmed():
+            await _require_related(client, encoded)
         result, report, lines = await _send(client, encoded, dry_run=dry_run)
     except SetupError as error:
         return print_startup_error(error, f"{file} cannot be applied. Nothing was changed:")
@@ -84,11 +89,7 @@ async def _send(
     client: api.Client, encoded: str, *, dry_run: bool
 ) -> tuple[api.SetupResult, dict[str, Any], list[str]]:
     """Return the result, also as JSON and as text. A dry run includes the effect of changed lifecycle rules."""
-    if len(encoded) > _REQUEST_BYTES_MAX:
-        raise RequestError("EntityTooLarge", "it does not fit into one request")
-    report = await client.api(
-        "POST", "setup", {"setup": encoded, "dry_run": dry_run}, timeout_s=_TIMEOUT_S
-    )
+    report = await _post(client, encoded, dry_run=dry_run)
     result, lines, previews = api.decode(api.SetupResult, report), [], []
     for change in result.changes:
         lines.append(f"{change.action} {change.section}.{change.name}")
@@ -102,6 +103,25 @@ async def _send(
                 previews.append(preview)
                 lines += [f"    {line}" for line in text]
     return result, report | {"lifecycle_previews": previews}, lines + result.notes
+
+
+async def _post(client: api.Client, encoded: str, *, dry_run: bool) -> dict[str, Any]:
+    if len(encoded) > _REQUEST_BYTES_MAX:
+        raise RequestError("EntityTooLarge", "it does not fit into one request")
+    body = {"setup": encoded, "dry_run": dry_run}
+    report: dict[str, Any] = await client.api("POST", "setup", body, timeout_s=_TIMEOUT_S)
+    return report
+
+
+async def _require_related(client: api.Client, encoded: str) -> None:
+    result = api.decode(api.SetupResult, await _post(client, encoded, dry_run=True))
+    if result.is_unrelated:
+        removed = [f"{one.section}.{one.name}" for one in result.changes if one.action == "remove"]
+        raise RequestError(
+            "UnrelatedSetup",
+            "it shares no bucket or identity with the store's setup file, and would remove "
+            f"{counted(len(removed), 'identity', 'identities')}, such as {removed[0]}",
+        )
 
 
 def _difference(name: str, *values: object) -> Iterator[str]:
@@ -131,6 +151,34 @@ async def _ask(client: api.Client, encoded: str) -> None:
         for line in lines:
             echo(line, err=True)
         confirm("This removes identities, or changes how long data is kept.")
+
+
+@setup.command(
+    short_help="Check a setup file without a store, keys or secrets.",
+    help=with_examples(
+        "Check a setup file without a store, keys or secrets.\n\n"
+        "The file is compared with an empty, temporary store. What it needs from the real one, such as a target or an "
+        "undeclared policy, is a warning. The exit code is 2 if the file is invalid.",
+        ["setup check setup.toml", "setup check setup.toml --strict"],
+    ),
+)
+@click.argument("file", type=PATH)
+@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning.")
+@json_option
+def check(*, file: Path, strict: bool, is_json: bool) -> int:
+    from objstore.server.setup_check import check_setup_file
+    from objstore.setup.file import SetupError
+
+    try:
+        warnings = check_setup_file(file)
+    except SetupError as error:
+        return print_startup_error(error, f"{file} is invalid:")
+    except StartupError as error:
+        return print_startup_error(error, f"{file} cannot be checked:")
+    ending = f", with {counted(len(warnings), 'warning')}" if warnings else ""
+    lines = [*(f"Warning: {text}" for text in warnings), f"{file} is valid{ending}."]
+    echo_response({"warnings": warnings}, lines, is_json=is_json)
+    return int(strict and bool(warnings))
 
 
 @admin_command(
