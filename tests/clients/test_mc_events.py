@@ -83,6 +83,33 @@ def test_mc_event_and_watch(tmp_path):
         assert not json.loads(mc("admin info --json s"))["info"].get("sqsARN")
 
 
+@pytest.mark.system
+def test_an_init_script_adds_a_target(tmp_path):
+    needs.require("mc")
+    port = free_port()
+    mc = Mc(tmp_path, f"http://127.0.0.1:{port}", *KEYS)
+    with EventReceiver() as receiver:
+        for start in (1, 2):  # The script runs at every start.
+            with minio_server(tmp_path, port, {}):
+                assert bool(json.loads(mc("admin info --json s"))["info"].get("sqsARN")) == (
+                    start == 2
+                )
+                settings = f"endpoint={receiver.url} auth_token='Bearer hidden' queue_limit=0"
+                mc(f"admin config set s notify_webhook:PRIMARY {settings}")
+                assert '"success"' in mc("admin service restart s --json --wait")
+                assert json.loads(mc("admin info --json s"))["info"]["sqsARN"] == [ARN]
+                shown = mc("admin config get s notify_webhook --json")
+                assert receiver.url in shown
+                assert "hidden" not in shown
+                mc("mb --ignore-existing s/box")
+                mc(f"event add s/box {ARN} --event put --ignore-existing")
+                mc(f"cp read.json s/box/{start}")
+                wait_until(
+                    lambda key=f"box/{start}": any(one["Key"] == key for one in receiver.messages),
+                    "the event",
+                )
+
+
 def check_watch(mc, log):
     with running([needs.program("mc"), "watch", "--json", "s/box"], mc.environment, log):
         wait_until(lambda: mc("cp read.json s/box/é+") and log.read_text(), "the first event")

@@ -30,8 +30,9 @@ import xxhash
 from objstore.admin.errors import ConsoleError
 from objstore.admin.replication_verify import decode_position
 from objstore.api.minio import encryption, remote_targets
-from objstore.api.minio.configuration import changed_setting
-from objstore.api.minio.request import AdminError
+from objstore.api.minio.config_compression import changed_setting
+from objstore.api.minio.config_line import ConfigLine
+from objstore.api.minio.config_targets import changed_target
 from objstore.api.scrapes import verify_token
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
@@ -40,6 +41,7 @@ from objstore.cli.errors import RequestError
 from objstore.cluster.etcd.stored_state import decode_state as decode_etcd_state
 from objstore.compression.frames import FRAME_BYTES, decompress_whole
 from objstore.config.kms import parse_secret_keys
+from objstore.config.minio.notify import NOTIFY_KINDS, settings_of
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
@@ -89,7 +91,13 @@ from objstore.model.encryption import (
     WrappedKey,
     stored_size,
 )
-from objstore.model.errors import CorruptRecord, InvariantError, ObjstoreError, UnreadableData
+from objstore.model.errors import (
+    CorruptRecord,
+    InvalidArgument,
+    InvariantError,
+    ObjstoreError,
+    UnreadableData,
+)
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import LIFECYCLE_CODEC
 from objstore.model.lifecycle_actions import rules_for
@@ -918,9 +926,14 @@ def fuzz_compressed_body(data: bytes) -> None:
 
 def fuzz_minio_config(data: bytes) -> None:
     """A line of `mc admin config set`."""
-    with suppress(AdminError, QueryRefusal):
-        setting = changed_setting(CompressionSetting(), _text(data))
-        assert b"allow_encryption" in data or not setting.allows_encrypted
+    with suppress(QueryRefusal, InvalidArgument):
+        line = ConfigLine.parse(_text(data))
+        if line.subsystem in {f"notify_{kind}" for kind in NOTIFY_KINDS}:
+            target = changed_target(line, None, line.pairs())
+            assert settings_of(changed_target(line, target, {})) == settings_of(target)
+        else:
+            setting = changed_setting(CompressionSetting(), line.pairs())
+            assert b"allow_encryption" in data or not setting.allows_encrypted
 
 
 def fuzz_setup(data: bytes) -> None:

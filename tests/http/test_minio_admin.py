@@ -287,6 +287,7 @@ REQUESTS = {
     "get-config-kv": (None, {"key": "compression"}),
     "set-config-kv": ("compression enable=on", {}),
     "del-config-kv": ("compression", {}),
+    "service": (None, {"action": "restart"}),
     "/minio/kms/v1/key/create": (None, {"key-id": "new"}),
     "/minio/kms/v1/key/list": (None, {"pattern": "*"}),
     "/minio/kms/v1/key/status": (None, {}),

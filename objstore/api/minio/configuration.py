@@ -1,78 +1,112 @@
-"""Routes of `mc admin config get`, `set` and `reset` for the subsystem `compression`, which is the store's default."""
+"""Routes of `mc admin config get`, `set` and `reset`, and of the restart that scripts send afterwards."""
 
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
 
-from msgspec.structs import replace
-
+from objstore.api.minio import config_compression, config_targets
+from objstore.api.minio.config_line import ConfigLine
 from objstore.api.minio.request import AdminError, AdminRequest, Route
-from objstore.config.minio.variables import SWITCHES
-from objstore.iam.errors import ValidationError
-from objstore.model.stored_form import CompressionSetting
+from objstore.api.minio.store import node_states
+from objstore.config.minio.classification import Effect, rule_for
+from objstore.config.minio.notify import NOTIFY_KINDS
 
-__all__ = ["ROUTES", "changed_setting"]
+__all__ = ["ROUTES"]
 
-_FIELDS: Final = {"enable": "is_enabled", "allow_encryption": "allows_encrypted"}
-_IGNORED: Final = ("extensions", "mime_types", "comment")
 _APPLIED: Final = ((b"x-minio-config-applied", b"true"),)
 """Without it, `mc` asks for a restart."""
 
 
-def _arguments(line: str) -> str:
-    subsystem, _, rest = line.strip().partition(" ")
-    if subsystem != "compression" or "\n" in rest:
-        raise AdminError(
-            501, "NotImplemented", "`mc admin config` is not implemented, except for `compression`."
-        )
-    return rest
+class _Subsystem(NamedTuple):
+    show: Callable[[AdminRequest, ConfigLine], Awaitable[str]]
+    change: Callable[[AdminRequest, ConfigLine], Awaitable[None]]
+    reset: Callable[[AdminRequest, ConfigLine], Awaitable[None]]
 
 
-def changed_setting(old: CompressionSetting, line: str) -> CompressionSetting:
-    """Apply `compression KEY=VALUE ...`. As on MinIO, a line without `enable` switches compression on."""
-    before, *words = re.split(r"(?:^| )(\w+)=", _arguments(line))
-    if before.strip() or not words:
-        raise ValidationError("Give the settings as KEY=VALUE.")
-    changes = {"is_enabled": True}
-    for key, value in zip(words[::2], words[1::2], strict=True):
-        if key in _FIELDS and (is_on := SWITCHES.get(value.strip(" \"'").lower())) is not None:
-            changes[_FIELDS[key]] = is_on
-        elif key not in _IGNORED:
-            raise ValidationError(f"{key} is invalid. Set {' or '.join(_FIELDS)} to `on` or `off`.")
-    return replace(old, **changes)
+_TARGET: Final = _Subsystem(config_targets.show, config_targets.change, config_targets.reset)
+_SUBSYSTEMS: Final = {
+    "compression": _Subsystem(
+        config_compression.show, config_compression.change, config_compression.reset
+    ),
+    **{f"notify_{kind}": _TARGET for kind in NOTIFY_KINDS},
+}
+_MAIN_KEYS: Final = {
+    "region": "name",
+    "site": "region",
+    "storage_class": "standard",
+    "api": "cors_allow_origin",
+    "identity_ldap": "server_addr",
+    "identity_openid": "config_url",
+}
+"""The key that the advice names if a request names none."""
+
+
+def _subsystem(line: ConfigLine) -> _Subsystem:
+    if found := _SUBSYSTEMS.get(line.subsystem):
+        return found
+    message = f"`mc admin config` is not implemented for {line.subsystem}. {_alternative(line)}"
+    raise AdminError(501, "NotImplemented", message)
+
+
+def _alternative(line: ConfigLine) -> str:
+    """Say what replaces the settings of a line, from the table that also classifies MinIO's variables."""
+    if line.subsystem.startswith("notify_"):
+        return f"Use one of these instead: {', '.join(f'notify_{kind}' for kind in NOTIFY_KINDS)}."
+    keys = re.findall(r"(?:^| )([a-z_]{1,64})=", line.arguments)[:16]
+    names = [
+        f"MINIO_{line.subsystem}_{key}".upper()
+        for key in keys or [_MAIN_KEYS.get(line.subsystem, "enable")]
+        if key != "comment"
+    ]
+    carried = [name for name in names if rule_for(name).effect is Effect.CARRIED]
+    notes = sorted({rule_for(name).note for name in names if name not in carried} - {""})
+    if carried:
+        notes.insert(0, f"set {', '.join(carried)} for `objstore-node server` instead")
+    advice = "; ".join(notes) or "objstore needs no such setting, so remove this command instead"
+    return f"Advice: {advice}."
 
 
 async def _get(request: AdminRequest) -> bytes:
-    _arguments(request.optional("key"))
-    request.require_on_store("objstore:GetCompression")
-    setting = await request.backend.compression.default()
-    pairs = (f"{key}={'on' if getattr(setting, name) else 'off'}" for key, name in _FIELDS.items())
-    return f"compression {' '.join(pairs)} extensions= mime_types= \n".encode()
+    line = ConfigLine.parse(request.optional("key"))
+    return (await _subsystem(line).show(request, line)).encode()
 
 
 async def _set(request: AdminRequest) -> None:
-    request.require_on_store("objstore:ManageCompression")
-    policy = request.backend.compression
-    await policy.set_default(
-        changed_setting(await policy.default(), request.body.decode(errors="replace"))
-    )
+    line = ConfigLine.parse(request.body.decode(errors="replace"))
+    await _subsystem(line).change(request, line)
 
 
 async def _reset(request: AdminRequest) -> None:
-    request.require_on_store("objstore:ManageCompression")
-    policy, keys = (
-        request.backend.compression,
-        _arguments(request.body.decode(errors="replace")).split() or _FIELDS,
-    )
-    if unknown := {*keys} - {*_FIELDS, *_IGNORED}:
-        raise ValidationError(f"{min(unknown)} is not a key of `compression`.")
-    changes = {name: False for key, name in _FIELDS.items() if key in keys}
-    await policy.set_default(replace(await policy.default(), **changes))
+    line = ConfigLine.parse(request.body.decode(errors="replace"))
+    await _subsystem(line).reset(request, line)
+
+
+async def _service(request: AdminRequest) -> dict[str, Any]:
+    """Accept a restart, and report the nodes. No process restarts, because every change is already in effect."""
+    if request.optional("action") != "restart":
+        raise AdminError(
+            501,
+            "NotImplemented",
+            "`mc admin service` is not implemented, except for `restart`. "
+            "Stop the server with its service manager instead. It first completes the running requests.",
+        )
+    request.require_on_store("objstore:GetCluster")
+    results = [
+        {"host": address, **({} if state == "online" else {"err": "the node does not respond"})}
+        for address, state in (await node_states(request)).items()
+    ]
+    return {
+        "action": "restart",
+        "dryRun": request.optional("dry-run") == "true",
+        "results": results,
+    }
 
 
 ROUTES: Final = (
     Route("GET", "get-config-kv", "ConfigUpdate", _get, encrypts=True),
     Route("PUT", "set-config-kv", "ConfigUpdate", _set, decrypts=True, headers=_APPLIED),
     Route("DELETE", "del-config-kv", "ConfigUpdate", _reset, decrypts=True, headers=_APPLIED),
+    Route("POST", "service", "ServiceRestart", _service),
 )

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from objstore import __version__
+from objstore.api.minio.config_targets import listed_arn
 from objstore.api.minio.request import AdminError, AdminRequest, Route
 from objstore.iam.errors import Denied
 from objstore.iam.permission import question_of
@@ -21,7 +22,7 @@ from objstore.s3.access import rights_of
 from objstore.s3.dates import iso_date
 from objstore.service.identities import ROOT
 
-__all__ = ["ROUTES", "authorized_bucket", "describe_servers", "may_on_store"]
+__all__ = ["ROUTES", "authorized_bucket", "describe_servers", "may_on_store", "node_states"]
 
 _ONLINE: Final = frozenset({"self", "alive", "suspect"})
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
@@ -127,23 +128,36 @@ async def _data_usage(request: AdminRequest) -> dict[str, Any]:
     }
 
 
+async def _nodes(request: AdminRequest) -> Sequence[Mapping[str, Any]]:
+    nodes = await request.backend.status("nodes")
+    alone = [{"address": request.host, "state": "self", "version": __version__}]
+    return alone if nodes is None else list(nodes["nodes"])
+
+
+def _states(nodes: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    return {one["address"]: "online" if one["state"] in _ONLINE else "offline" for one in nodes}
+
+
+async def node_states(request: AdminRequest) -> dict[str, str]:
+    """Return `online` or `offline` for the address of each node."""
+    return _states(await _nodes(request))
+
+
 async def _info(request: AdminRequest) -> dict[str, Any]:
     if not may_on_store(request, "objstore:GetCluster"):
         raise Denied("This request needs objstore:GetCluster.")
-    cluster, nodes = await request.backend.status("cluster"), await request.backend.status("nodes")
-    alone = [{"address": request.host, "state": "self", "version": __version__}]
-    described = describe_servers(
-        cluster, alone if nodes is None else nodes["nodes"], request.backend.uptime_s()
-    )
+    cluster = await request.backend.status("cluster")
+    described = describe_servers(cluster, await _nodes(request), request.backend.uptime_s())
     buckets = await _all_buckets(request)
     try:
         total, problem = _total(await _usage(request, buckets)), {}
     except Unavailable:  # the state of drives and nodes matters most when the catalog is down
         total, problem = Usage(), {"error": "the catalog is unavailable"}
     targets = [target for target in await request.backend.targets.list() if target.takes_events]
+    arns = (listed_arn(target, request.call.origin.region) for target in targets)
     return {
         "mode": "online",
-        "sqsARN": [target.arn(request.call.origin.region) for target in targets],
+        "sqsARN": list(filter(None, arns)),
         "region": request.call.origin.region,
         "deploymentID": cluster["cluster_id"],
         "buckets": {"count": len(buckets)},
@@ -161,7 +175,7 @@ def describe_servers(
     """Translate the `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` derives capacity from them."""
     drives = cluster["drives"]
     data, parity = map(int, cluster["scheme"].split("+"))
-    network = {one["address"]: "online" if one["state"] in _ONLINE else "offline" for one in nodes}
+    network = _states(nodes)
     servers = [
         {
             "state": network[node["address"]],

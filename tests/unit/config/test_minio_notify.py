@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.config.minio.notify import notify_targets
+from objstore.config.minio.notify import TargetSettings, notify_targets, settings_of, translate
 from objstore.config.minio.variables import MinioVariables
 from objstore.model.startup import StartupError
 from objstore.model.targets import target_name
@@ -63,6 +63,9 @@ def test_each_kind(text, arn, url, options):
     assert target.options == options | {"format": "minio"}
     assert target_name(f"arn:minio:sqs:us-east-1:{arn}") == target.name
     assert not given.ignored()
+    settings = settings_of(target)
+    again = translate(target.kind, "", TargetSettings(lambda key: settings.get(key, "")))
+    assert (again.url, again.options) == (target.url, target.options)
 
 
 def test_disabled_targets_and_other_kinds_are_reported_as_ignored():
