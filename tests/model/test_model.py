@@ -94,7 +94,8 @@ def test_requests(campaign, shape):
 @pytest.mark.parametrize("variant", ["one", extended("cluster")])
 def test_setup_files(campaign):
     run(campaign, [SetupFiles, *REQUESTS], scaled(12, 50))
-    assert "apply_edited_export" not in campaign.unused_rules([SetupFiles])
+    unused = campaign.unused_rules([SetupFiles])
+    assert not unused & {"apply_edited_export", "start_with_truncated_file"}
 
 
 @pytest.mark.parametrize("variant", ["one", "one-serve"])
