@@ -7,6 +7,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
+from objstore.cluster.control.keys import SETUP_SET_ASIDE
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.feature_level import FeatureGate
@@ -165,9 +166,16 @@ class RecordStore:
         await self.save(account, kind, changed, held.revision)
         return changed
 
-    async def remove(self, account: CanonicalId, kind: Kind, name: str, revision: int) -> None:
-        """Remove a record if it still has this revision. Raises `ConcurrentModification`."""
-        key = item_key(account, kind, name)
+    async def remove(
+        self, account: CanonicalId, kind: Kind, name: str, revision: int, *, is_final: bool = True
+    ) -> None:
+        """Remove a record if it still has this revision. Raises `ConcurrentModification`.
+
+        A final removal also deletes the copy from which a setup file could restore the record.
+        """
+        key, copy = item_key(account, kind, name), set_aside_key(account, kind.value, name.lower())
+        if is_final and await self._control.get(copy):
+            await self._control.delete(copy)
         if not await self._control.delete(key, expected_revision=revision):
             raise _changed(name)
         self._view.learn(Change(key, None, revision + 1))
@@ -184,6 +192,11 @@ class RecordStore:
 
     async def _items(self, account: CanonicalId, kind: Kind) -> Iterable[Item]:
         return await self._control.list(item_key(account, kind))
+
+
+def set_aside_key(account: CanonicalId, section: str, name: str) -> str:
+    """Return the key of a record that a server's start has removed (`objstore/setup/set_aside.py`)."""
+    return f"{SETUP_SET_ASIDE}{account}/{section}/{name}"
 
 
 def _changed(name: str) -> ConcurrentModification:

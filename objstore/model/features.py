@@ -223,7 +223,9 @@ SETUP_FILES: Final = Feature("setup files", 6, ())
 """The control-store items below `setup/`, which the backups of older releases omit."""
 
 REVERSIBLE_STARTS: Final = Feature(
-    "serials and reversible removals in setup files", 7, ("LastRun.serial", "LastRun.withheld")
+    "serials and reversible removals in setup files",
+    7,
+    ("LastRun.serial", "LastRun.withheld", "LastRun.kept"),
 )
 """Also the control-store items below `setup/set-aside/`, which an older release would neither discard nor back up."""
 

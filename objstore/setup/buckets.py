@@ -29,6 +29,10 @@ from objstore.setup.values import compact
 
 _KEPT: Final = frozenset({"versioning", "object_lock", "restore_window"})
 """These stay when they leave the file. They cannot be removed, or their removal deletes data."""
+_SAFEGUARDS: Final = frozenset(
+    {"encryption", "notification", "replication", "change_feed", "logging"}
+)
+"""Putting these back would not make up for the writes that they have missed."""
 _NEED_VERSIONING: Final = ("object_lock", "replication")
 _NEED_BUCKETS: Final = ("logging", "inventory")
 
@@ -81,6 +85,9 @@ class BucketPlanner:
         if new.get("policy") and await self._is_exported_form(bucket, new["policy"]):
             del new["policy"]
         old = {key: await read_setting(self._store, stored, key) for key in new} if stored else {}
+        if self._plan.may_be_truncated:
+            for key in self._keep_safeguards(name, old):
+                del old[key], new[key]
         found = differences(show_settings(old), show_settings(new))
         names = {one.name for one in found}
         changed = {key: value for key, value in new.items() if key in names}
@@ -114,6 +121,19 @@ class BucketPlanner:
                 SetupChange("update" if stored else "create", "buckets", name, found)
             )
             self._add_steps(bucket, fields, changed, is_new=not stored)
+
+    def _keep_safeguards(self, name: str, old: dict[str, Any]) -> list[str]:
+        """Return the safeguards that have left the file. They stay owned, so that `apply` removes them."""
+        declared = self._plan.declared[f"buckets.{name}"]
+        kept = [
+            key
+            for key, value in old.items()
+            if value and key not in declared and _is_safeguard(name, key, value)
+        ]
+        for key in kept:
+            declared.add(key)
+            self._plan.keep(f"buckets.{name}.{key}")
+        return kept
 
     async def _is_exported_form(self, bucket: BucketRecord, policy: bytes) -> bool:
         """An export has the IDs of deleted principals, which can stay in a policy but cannot be saved again."""
@@ -274,6 +294,14 @@ class BucketPlanner:
         if (bucket := await self._store.registry.find(name)) is None:
             raise NoSuchBucket(bucket_name=name)
         return bucket
+
+
+def _is_safeguard(bucket: str, key: str, value: Any) -> bool:
+    """A policy that also allows something must go, because its removal may be a revocation."""
+    if key != "policy":
+        return key in _SAFEGUARDS
+    statements = compile_bucket_policy(value, BucketName(bucket)).statements
+    return value != _closing_policy(bucket) and not any(one.is_allow for one in statements)
 
 
 def _closing_policy(bucket: str) -> bytes:

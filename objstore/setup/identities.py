@@ -49,6 +49,11 @@ from objstore.setup.store import Store
 from objstore.setup.values import compact, parse_limit
 
 _KEY_HOLDERS: Final = (Kind.USER, Kind.SERVICE_ACCOUNT)
+_SAFEGUARDS: Final = {
+    Kind.USER: {"permissions_boundary": "boundary"},
+    Kind.SERVICE_ACCOUNT: {"policy": "policy"},
+}
+"""The members of a declaration that only restrict access, and their fields in the record."""
 _YEARS: Final = range(1971, 9999)
 
 
@@ -93,14 +98,14 @@ class IdentityPlanner:
             with plan.problems.at(f"{SECTIONS[kind]}.{name}"):
                 (self._declare if is_wanted else self._require_unused)(kind, name)
             await asyncio.sleep(0)
-        for account in returns.undeclared(after):
+        for account in returns.undeclared(before, after):
             after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
             entities.append((Kind.SERVICE_ACCOUNT, account.name, True))
         names = Records(self._store, before.items | after.items)
         for kind, name, _ in entities:
             self._compare(kind, name, names)
             await asyncio.sleep(0)
-        returns.plan_copies(plan, before, after)
+        returns.plan_copies(plan, Records(self._store, before.items | self._returning), after)
 
     async def _recall(self) -> Returns:
         """Find out what earlier runs have set aside, and which of the declared keys were revoked."""
@@ -159,12 +164,22 @@ class IdentityPlanner:
         declared = self._wanted[kind][name]
         if kind is Kind.SERVICE_ACCOUNT:
             if (account := self._service_account(name, old, declared)).keys:
-                self.after.items[key] = account
+                self.after.items[key] = self._with_safeguards(kind, old, account)
             return
         # If the declaration is invalid, the blank record prevents further errors where it is used.
         self.after.items[key] = old = old or self._blank(kind, name)
         build: Any = {Kind.POLICY: self._policy, Kind.GROUP: self._group, Kind.USER: self._user}
-        self.after.items[key] = build[kind](old, declared)
+        self.after.items[key] = self._with_safeguards(kind, old, build[kind](old, declared))
+
+    def _with_safeguards(self, kind: Kind, old: Any, new: Any) -> Any:
+        """Without these members, the rest of a truncated declaration gives more access than the whole."""
+        if old is None or not self._plan.may_be_truncated:
+            return new
+        for member, name in _SAFEGUARDS.get(kind, {}).items():
+            if getattr(old, name) and not getattr(new, name):
+                self._plan.keep(f"{SECTIONS[kind]}.{old.name}.{member}")
+                new = replace(new, **{name: getattr(old, name)})
+        return new
 
     def _blank(self, kind: Kind, name: str) -> Entity | ManagedPolicy:
         parameter = f"{kind.value.capitalize()}Name"
@@ -300,6 +315,8 @@ class IdentityPlanner:
         secrets, pairs = dict(self._pairs(old).keys()), self._pairs(new)
         if any(secrets.get(access_key, secret) != secret for access_key, secret in pairs):
             found.append(SetupDifference("secret_key", "(hidden)", "(hidden, different)"))
+        if old and new and not found and _id_of(old) != _id_of(new):
+            found.append(SetupDifference("user ID", _id_of(old), _id_of(new)))
         if not found and bool(old) == bool(new):
             return
         plan, place, expected = self._plan, f"{SECTIONS[kind]}.{name}", [old]
@@ -328,7 +345,14 @@ class IdentityPlanner:
         if record:
             await self._directory.save(self._account, kind, record, revision)
         else:
-            await self._directory.remove(self._account, kind, name, revision)
+            await self._directory.remove(self._account, kind, name, revision, is_final=False)
+
+
+def _id_of(record: object) -> str:
+    """Return the ID of a user or group, or of the user of a service account."""
+    return (
+        record.owner_id if isinstance(record, ServiceAccount) else getattr(record, "entity_id", "")
+    )
 
 
 def _tags(tags: Mapping[str, str]) -> Tags:

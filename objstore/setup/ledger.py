@@ -39,6 +39,8 @@ class LastRun(msgspec.Struct, frozen=True, array_like=True):
     serial: int = 0
     withheld: tuple[str, ...] = ()
     """The declared access keys that a server's start has left revoked."""
+    kept: int = 0
+    """The number of safeguards that have left the file, and that a server's start has kept."""
 
 
 _CODEC: Final = RecordCodec(LastRun, version=1)
@@ -61,6 +63,12 @@ async def last_run_problems(control: ControlStore) -> list[str]:
                 f"the setup file declares {counted(len(run.withheld), 'revoked key')}, which a start does not restore; "
                 "the server's log names each. Change its secret or remove it from the file, "
                 "or restore it with `objstore-node apply FILE`"
+            )
+        if run.kept:
+            texts.append(
+                f"the setup file no longer declares {counted(run.kept, 'safeguard')}, which a start does not remove; "
+                "the server's log names each. Restore the file if it is truncated, "
+                "or confirm the removal with `objstore-node apply FILE`"
             )
     return texts
 

@@ -70,6 +70,8 @@ class Plan:
     """The serial of the previous file, if its run is complete."""
     is_unattended: bool = False
     """Whether a server's start makes the run. It sets aside what it removes, and restores no revoked key."""
+    may_be_truncated: bool = False
+    """Whether a start applies a file that has no serial and that the store has never had. It removes no safeguard."""
     owned: Owned = field(init=False)
     """`previous`, and the temporary settings of this run."""
     problems: Problems = field(default_factory=Problems)
@@ -80,6 +82,8 @@ class Plan:
     """The parts of the file that probably do not mean what their author wanted."""
     withheld: list[str] = field(default_factory=list)
     """The declared access keys that stay revoked."""
+    kept: list[str] = field(default_factory=list)
+    """The places of the safeguards that have left the file and stay."""
     steps: list[Step] = field(default_factory=list)
     stored_keys: dict[KeyPair, bool] = field(default_factory=dict)
     """The present keys of the declared and removed identities, and whether each is active."""
@@ -90,13 +94,25 @@ class Plan:
     def messages(self) -> list[str]:
         return [*self.notes, *(f"Warning: {text}" for text in self.warnings)]
 
+    def keep(self, place: str) -> None:
+        self.kept.append(place)
+        self.warnings.append(
+            f"{place} has left the file. It stays, because the file may be truncated: `objstore-node apply FILE` removes it."
+        )
+
     def no_longer_declared(self) -> list[str]:
-        """Return the places of the identities, buckets and bucket settings that have left the file."""
-        return sorted(
+        """Return the places of all that has left the file: identities, buckets, settings and parts of their values."""
+        whole = [
             f"{place}.{name}"
             for place, names in self.previous.items()
             for name in names - self.declared.get(place, set())
-        )
+        ]
+        parts = [
+            f"a part of {change.section}.{change.name}"
+            for change in self.changes
+            if any(_has_lost(one.old, one.new) for one in change.differences)
+        ]
+        return sorted(whole) + parts
 
     def is_unrelated(self) -> bool:
         """Return whether the file removes identities and shares no name with the previous one, as another team's file does."""
@@ -107,6 +123,14 @@ class Plan:
         is_atomic = sum(step.stage in (Stage.BUCKETS, Stage.GRANT) for step in self.steps) == 1
         steps = [step for step in self.steps if not (is_atomic and step.stage is Stage.NARROW)]
         return sorted(steps, key=lambda step: step.stage)
+
+
+def _has_lost(old: Any, new: Any) -> bool:
+    if isinstance(old, dict) and isinstance(new, dict):
+        return any(_has_lost(value, new.get(name)) for name, value in old.items())
+    if isinstance(old, list) and isinstance(new, list):
+        return len(new) < len(old) or (len(new) == len(old) and any(map(_has_lost, old, new)))
+    return old is not None and new is None
 
 
 def differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[SetupDifference]:

@@ -23,7 +23,8 @@ class Returns:
         self, store: Store, setup: Setup, set_aside: SetAside, unseen: Collection[KeyPair]
     ) -> None:
         self._store, self._setup, self._set_aside = store, setup, set_aside
-        self._unseen_keys = {access_key for access_key, _ in unseen}
+        self._unseen = dict(unseen)
+        """The secret of each new pair, by access key."""
 
     def declared(self, before: Records) -> dict[tuple[Kind, str], Any]:
         """Return the declared records that come back, and the users that get a key back, by kind and lowercase name."""
@@ -33,8 +34,17 @@ class Returns:
             for name, record in self._set_aside.items[Section(kind.value)].items()
             if name in getattr(self._setup.file, section)
             and (kind, name.lower()) not in before.items
-            and not self._is_namesake(kind, name)
+            and not self._is_namesake(kind, record)
         }
+        for name, copy in self._set_aside.items[Section.USER].items():
+            user = before.find(Kind.USER, name)
+            if (
+                user
+                and name in self._setup.file.users
+                and self._secrets(user) & self._secrets(copy)
+            ):
+                # An operator has created the missing user again, which gave it another ID.
+                found[Kind.USER, name.lower()] = replace(user, entity_id=copy.entity_id)
         for access_key, copy in self._set_aside.items[Section.KEY].items():
             place = Kind.USER, copy.name.lower()
             user = found.get(place) or before.items.get(place)
@@ -42,23 +52,34 @@ class Returns:
                 found[place] = replace(user, keys=(*user.keys, *copy.keys))
         return found
 
-    def _is_namesake(self, kind: Kind, name: str) -> bool:
-        """A declaration that has only new keys is another person or program, and must not inherit access."""
+    def _is_namesake(self, kind: Kind, copy: Any) -> bool:
+        """A declaration that has only new secrets is another person or program, and must not inherit access."""
         if kind not in (Kind.USER, Kind.SERVICE_ACCOUNT):
             return False
-        keys = getattr(self._setup.file, SECTIONS[kind])[name].key_pairs(name)
-        return bool(keys) and all(key.access_key in self._unseen_keys for key in keys)
+        keys = getattr(self._setup.file, SECTIONS[kind])[copy.name].key_pairs(copy.name)
+        return bool(keys) and all(self._is_new_to(copy, key.access_key) for key in keys)
+
+    def _is_new_to(self, holder: Entity | ServiceAccount, access_key: str) -> bool:
+        return access_key in self._unseen and self._unseen[access_key] not in self._secrets(holder)
+
+    def _secrets(self, holder: Entity | ServiceAccount) -> set[str | None]:
+        return {*map(self._store.directory.unsealed, holder.keys)}
 
     def _declares(self, user: Entity, access_key: str) -> bool:
         declared = self._setup.file.users.get(user.name)
         keys = {key.access_key for key in declared.key_pairs(user.name)} if declared else set()
         return access_key in keys - {key.access_key for key in user.keys}
 
-    def undeclared(self, after: Records) -> Iterator[ServiceAccount]:
-        """Yield the service accounts that come back with their users."""
+    def undeclared(self, before: Records, after: Records) -> Iterator[ServiceAccount]:
+        """Yield the service accounts that come back with their users, and those whose user gets its earlier ID back."""
         taken = _access_keys(after)
         users = (after.find(Kind.USER, name) for name in self._setup.file.users)
         ids = {user.entity_id for user in users if user}
+        for account in [one for one in after.items.values() if isinstance(one, ServiceAccount)]:
+            owner = before.by_id.get(account.owner_id)
+            user = owner and after.find(Kind.USER, owner.name)
+            if user and user.entity_id != account.owner_id:
+                yield replace(account, owner_id=user.entity_id)
         for name, account in self._set_aside.items[Section.UNDECLARED].items():
             is_taken = name in taken or self._store.directory.is_key_taken(name)
             is_free = not is_taken and (Kind.SERVICE_ACCOUNT, name.lower()) not in after.items
@@ -66,7 +87,10 @@ class Returns:
                 yield account
 
     def plan_copies(self, plan: Plan, before: Records, after: Records) -> None:
-        """Add the steps that set removed records aside, and those that discard the copies which are no longer needed."""
+        """Add the steps that set removed records aside, and those that discard the copies which are no longer needed.
+
+        `before` includes the records that come back, because they can lose a key on the way.
+        """
         set_aside, present = self._set_aside, _access_keys(after)
         if plan.is_unattended:
             plan.steps += (set_aside.keep(*one) for one in self._removed(plan, before, after))
@@ -107,11 +131,7 @@ class Returns:
 
     def _has_new_secret(self, old: Entity, new: Entity) -> bool:
         """A key that gives way to a new secret was rotated on purpose. No truncation can do that."""
-        unsealed = self._store.directory.unsealed
-        known = {*map(unsealed, old.keys)}
-        return any(
-            key.access_key in self._unseen_keys and unsealed(key) not in known for key in new.keys
-        )
+        return any(self._is_new_to(old, key.access_key) for key in new.keys)
 
 
 def _access_keys(records: Records) -> set[str]:

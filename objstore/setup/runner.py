@@ -45,7 +45,8 @@ class SetupRunner:
 
     async def apply(self, setup: Setup) -> Plan:
         plan, last = await self.plan(setup), await self.ledger.last_run()
-        if plan.steps or last.withheld or not self.ledger.is_complete_run_of(last, setup):
+        has_remainder = last.withheld or last.kept
+        if plan.steps or has_remainder or not self.ledger.is_complete_run_of(last, setup):
             async with self._lock.held():
                 await self._run(setup, plan := await self.plan(setup))
         return plan
@@ -57,7 +58,7 @@ class SetupRunner:
             async with self._lock.held():
                 if await self._is_due(setup):
                     plan = await self.plan(setup, is_unattended=True)
-                    _require_serial_for_removals(setup, plan)
+                    await self._check_serial(setup, plan)
                     await self._run(setup, plan)
         await self.remember(setup)
         return plan
@@ -91,10 +92,21 @@ class SetupRunner:
             raise OutdatedSetup("another file has replaced it, and this node's copy is unchanged")
         return True
 
+    async def _check_serial(self, setup: Setup, plan: Plan) -> None:
+        """A truncated copy has the serial of the complete file. Another store's serial would lock out the right one."""
+        if not setup.file.serial:
+            return
+        if setup.file.serial == plan.serial and (left := plan.no_longer_declared()):
+            raise OutdatedSetup(f"{left[0]} has left it, but its serial is still {plan.serial}")
+        if plan.is_unrelated() and not await self.ledger.has_had(setup.file):
+            raise OutdatedSetup("it shares no bucket or identity with the applied file")
+
     async def compare(self, setup: Setup, *, is_unattended: bool = False) -> Plan:
         """Return the plan, with its problems."""
         last = await self.ledger.last_run()
         plan = Plan(last.owned, last.serial if last.is_complete else 0, is_unattended=is_unattended)
+        if is_unattended and not setup.file.serial:
+            plan.may_be_truncated = not await self.ledger.has_had(setup.file)
         before = await Records.read(self.store)
         set_aside = await SetAside.read(self.store)
         identities = IdentityPlanner(self.store, setup, plan, before, set_aside, self.ledger)
@@ -112,6 +124,7 @@ class SetupRunner:
             file_digest=ledger.digest(setup.file),
             serial=setup.file.serial,
             withheld=tuple(plan.withheld),
+            kept=len(plan.kept),
         )
         await FeatureGate(self.store.control).require(_feature_of(setup, plan))
         claimed = plan.owned | {
@@ -121,7 +134,8 @@ class SetupRunner:
         await ledger.save(run(claimed))
         if plan.is_unattended:
             await self.remember(setup)
-        for value in (setup.file, *plan.stored_keys):
+        # A marked file counts as complete, so a file that may be truncated gets no mark.
+        for value in (*plan.stored_keys, *([] if plan.kept else [setup.file])):
             await self._lock.renew()
             await ledger.mark(value)
         for step in plan.ordered_steps():
@@ -138,13 +152,8 @@ class SetupRunner:
 
 def _feature_of(setup: Setup, plan: Plan) -> Feature:
     sets_aside = any(step.stage is Stage.SET_ASIDE for step in plan.steps)
-    return REVERSIBLE_STARTS if sets_aside or plan.withheld or setup.file.serial else SETUP_FILES
-
-
-def _require_serial_for_removals(setup: Setup, plan: Plan) -> None:
-    """A truncated copy has the serial of the complete file. Only the complete one can replace the other."""
-    if plan.serial and setup.file.serial == plan.serial and (left := plan.no_longer_declared()):
-        raise OutdatedSetup(f"{left[0]} has left it, but its serial is still {plan.serial}")
+    is_new = sets_aside or plan.withheld or plan.kept or setup.file.serial
+    return REVERSIBLE_STARTS if is_new else SETUP_FILES
 
 
 def failure_of(error: ObjstoreError) -> str:

@@ -12,8 +12,7 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final
 
-from objstore.cluster.control.keys import SETUP_SET_ASIDE
-from objstore.iam.record_store import CODECS
+from objstore.iam.record_store import CODECS, set_aside_key
 from objstore.iam.records import Kind
 from objstore.setup.plan import Stage, Step
 from objstore.setup.store import Store
@@ -40,16 +39,17 @@ def _kind_of(section: Section) -> Kind:
     return _KINDS.get(section) or Kind(section.value)
 
 
-def _item_key(section: Section, name: str) -> str:
+def _item_key(store: Store, section: Section, name: str) -> str:
     """The access keys of users are case sensitive, and the names of records are not."""
-    return f"{SETUP_SET_ASIDE}{section.value}/{name if section is Section.KEY else name.lower()}"
+    account = store.root.identity.canonical_id
+    return set_aside_key(account, section.value, name if section is Section.KEY else name.lower())
 
 
 class SetAside:
     """The stored items, and the steps that change them."""
 
     def __init__(self, store: Store, items: dict[Section, dict[str, Any]]) -> None:
-        self._control = store.control
+        self._store, self._control = store, store.control
         self.items = items
         """The records of each section, by their name or access key."""
 
@@ -57,7 +57,7 @@ class SetAside:
     async def read(cls, store: Store) -> SetAside:
         items: dict[Section, dict[str, Any]] = {section: {} for section in Section}
         for section, records in items.items():
-            for item in await store.control.list(_item_key(section, "")):
+            for item in await store.control.list(_item_key(store, section, "")):
                 record = CODECS[_kind_of(section)].decode(item.value)
                 name = record.keys[0].access_key if section is Section.KEY else record.name
                 records[name] = record
@@ -70,10 +70,10 @@ class SetAside:
     def keep(self, section: Section, name: str, record: Any) -> Step:
         """The step precedes every removal, so that an interrupted run loses nothing."""
         value = CODECS[_kind_of(section)].encode(record)
-        write = partial(self._control.put, _item_key(section, name), value)
+        write = partial(self._control.put, _item_key(self._store, section, name), value)
         return Step(Stage.SET_ASIDE, f"the copy of {name}", write)
 
     def discard(self, section: Section, name: str) -> Step:
         """The step follows every grant, for the same reason."""
-        write = partial(self._control.delete, _item_key(section, name))
+        write = partial(self._control.delete, _item_key(self._store, section, name))
         return Step(Stage.FINISH, f"the copy of {name}", write)

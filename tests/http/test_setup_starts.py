@@ -126,6 +126,107 @@ def test_a_new_user_of_the_same_name_inherits_nothing(start):
     assert is_clean(start(AMY | {"bob": user("secret-2")}), "amy1 bob2")
 
 
+def test_a_user_keeps_its_keys_through_two_slips(start):
+    right = AMY | {"bob": user(access_key="extra")}
+    start(right, add_what_no_file_declares)
+    start(AMY)
+    start(BOTH)
+    assert is_clean(start(right), "amy1 extra1 manual")
+
+
+async def create_bob_again(web):
+    await Admin(web)("add-user", {"secretKey": "secret-1", "status": "enabled"}, accessKey="bob")
+
+
+def test_a_user_that_was_created_again_gets_its_id_back(start):
+    async def first_aid(web):
+        await create_bob_again(web)
+        await Admin(web).service_account("meanwhile", targetUser="bob")
+
+    async def check(web):
+        return await upload_as_bob(web), await works(web, "meanwhile", SECRET)
+
+    start(BOTH, add_what_no_file_declares)
+    start(AMY, first_aid)
+    started = start(BOTH, check)
+    assert is_clean(started, "amy1 bob1 manual")
+    assert started.result == (403, True)
+
+
+def test_a_command_that_removes_a_user_also_removes_its_copy(start):
+    async def revoke_bob(web):
+        await create_bob_again(web)
+        await api(web, "POST iam/DeleteAccessKey", UserName="bob", AccessKeyId="bob")
+        await api(web, "POST iam/DeleteUser", UserName="bob")
+
+    start(BOTH, add_what_no_file_declares)
+    start(AMY, revoke_bob)
+    assert start(BOTH).keys == "amy1"
+
+
+ENCRYPTED = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+NO_DELETION = policy(allow(Effect="Deny", Action="s3:DeleteObject", Principal="*"))
+JOB = {"user": ":root", "secret_key": {"env": "secret-1"}}
+GUARDED = {
+    "buckets": {"box": {"encryption": ENCRYPTED, "policy": NO_DELETION}},
+    "service_accounts": {"job": JOB | {"policy": policy(allow("box"))}},
+}
+UNGUARDED = {"service_accounts": {"job": JOB}}
+
+
+async def safeguards(web):
+    """Return whether an upload is encrypted, whether its deletion is denied, and whether the job is restricted."""
+    upload = await web.ask("PUT", "/box/a")
+    deletion = await web.as_user("amy", "secret-1").ask("DELETE", "/box/a")
+    by_job = await web.as_user("job", "secret-1").ask("PUT", "/box/b")
+    is_encrypted = "x-amz-server-side-encryption" in upload.headers
+    return {is_encrypted, deletion.status == 403, by_job.status == 403}
+
+
+def test_a_file_that_may_be_truncated_removes_no_safeguard(start):
+    start(AMY, **GUARDED)
+    for _ in range(2):
+        started = start(AMY, safeguards, **UNGUARDED)
+        assert started.result == {True}
+        assert "3 safeguards" in started.warning
+        assert "buckets.box.encryption has left the file" in started.banner
+        assert is_clean(start(AMY, **GUARDED), "amy1 job1")
+
+
+@pytest.mark.parametrize("by", ["command", "serial", "revert"])
+def test_a_safeguard_can_be_removed_on_purpose(start, by):
+    def command(web):
+        return apply(web, {"users": AMY, "buckets": {"box": {}}} | UNGUARDED)
+
+    if by == "revert":
+        start(AMY, **UNGUARDED)
+    start(AMY, **GUARDED)
+    if by == "command":
+        start(AMY, command, **UNGUARDED)
+    started = start(AMY, safeguards, **UNGUARDED, serial=int(by == "serial"))
+    assert (started.result, started.warning) == ({False}, "")
+
+
+def test_a_start_removes_a_policy_that_allows_something(start):
+    start(AMY, buckets={"box": {"policy": "download"}})
+    started = start(AMY, lambda web: web.ask("GET", "/box", [("policy", "")]))
+    assert (started.result.status, started.warning) == (404, "")
+
+
+def test_the_same_serial_only_completes_a_declaration(start):
+    start(AMY, **UNGUARDED, serial=1)
+    assert is_clean(start(AMY, **GUARDED, serial=1), "amy1 job1")
+    started = start(AMY, safeguards, **GUARDED | UNGUARDED, serial=1)
+    assert started.result == {True}
+    assert "a part of service_accounts.job has left it" in started.banner
+
+
+def test_the_serial_of_a_foreign_file_does_not_lock_out_the_right_one(start):
+    start(AMY)
+    assert "shares no" in start({"bob": user()}, buckets={"other": {}}, serial=7).banner
+    assert is_clean(start(AMY), "amy1")
+
+
 def test_the_command_makes_a_removal_final(start):
     def confirm(web):
         return api(
