@@ -67,7 +67,7 @@ class NodeApp:
         websites: tuple[Callable[[MutableMapping[str, Any]], str | None], Asgi] | None = None,
     ) -> None:
         self.s3 = s3
-        """The S3 pipeline alone, for callers that have already routed the request."""
+        """The S3 pipeline alone, for callers that have already routed the request. A live trace replaces it while it runs."""
         self._queries = queries or s3
         self._minio = minio or s3
         self._iceberg = iceberg or s3

@@ -22,7 +22,7 @@ from objstore.scheduling.ticket import Ticket
 __all__ = ["RECORD", "Exchange"]
 
 RECORD: Final = "objstore.record"
-"""Scope key of the `RequestRecord`, present if the audit log or traces are enabled."""
+"""Scope key of the `RequestRecord`, present if the request is recorded."""
 
 
 class Exchange:

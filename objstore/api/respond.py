@@ -15,7 +15,7 @@ from objstore.scheduling.costs import SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT, Ticket
 from objstore.service.ports import Buffer
 
-__all__ = ["Send", "StreamAborted", "send_reply", "send_stream"]
+__all__ = ["Send", "StreamAborted", "StreamDropped", "send_reply", "send_stream"]
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
@@ -24,6 +24,10 @@ _BODILESS = frozenset({204, 304})
 
 class StreamAborted(Exception):
     """The head of an answer is out and its body cannot be completed."""
+
+
+class StreamDropped(Exception):
+    """Cuts the connection of an endless response on purpose, without waiting for the client to read it."""
 
 
 async def send_reply(

@@ -26,7 +26,10 @@ READY_MADE: Final[Mapping[str, str]] = {
         "AmazonS3ReadOnlyAccess": _allowing("s3:Get*", "s3:List*"),
         "consoleAdmin": _allowing("s3:*", "iam:*", "sts:*", "objstore:*"),
         "diagnostics": _allowing(
-            "objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"
+            "objstore:GetCluster",
+            "objstore:GetActivity",
+            "objstore:GetMetrics",
+            "objstore:TraceRequests",
         ),
         "readwrite": _allowing("s3:*"),
         "readonly": _allowing("s3:GetBucketLocation", "s3:GetObject"),

@@ -1,13 +1,14 @@
-"""The record of one HTTP request, from which its audit line and its trace attributes are made.
+"""The record of one HTTP request, from which its audit line, its live trace entry and its span attributes are made.
 
-`objstore.server.gateway.instruments` opens a record for each request if the audit log or traces are enabled. Code that
-authenticates or authorizes adds what it knows through the `note_*` functions, which do nothing without a record.
+`objstore.server.gateway.instruments` opens a record for each request if the audit log or traces are enabled, or while
+`mc admin trace` runs. Code that authenticates or authorizes adds what it knows through the `note_*` functions, which do nothing
+without a record.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -73,6 +74,11 @@ class RequestRecord:
     """0 until a response starts."""
     error: str = ""
     trace_id: str = ""
+    response_headers: Sequence[tuple[bytes, bytes]] = ()
+    first_byte_s: float = 0.0
+    bytes_in: int = 0
+    bytes_out: int = 0
+    """The sizes of the bodies. Only a watched request counts the one that it receives."""
 
     def add(self, access: Access) -> None:
         """The first access describes the request. Later ones get their own lines."""

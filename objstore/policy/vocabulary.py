@@ -101,7 +101,7 @@ _OWN_ACTIONS: Final = actions_named(
     """
     ChangeCluster CreateMasterKey ExplainObject GetActivity GetBucketQuota GetCluster GetLoad GetMetrics ListImports
     ListMasterKeys ListRateLimits ListTargets ManageChangeFeed ManageRateLimits ManageTargets PutBucketQuota ReportImport
-    GetCompression ListRejectedRequests ManageCompression RotateMasterKey VerifyReplication
+    GetCompression ListRejectedRequests ManageCompression RotateMasterKey TraceRequests VerifyReplication
     """,
 ) | actions_named(
     "iam",

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
+from objstore.model.errors import BadRequestError, NotImplementedByStore, ObjstoreError
 from objstore.model.notifications import NotificationRule, is_event_type
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.notification import check_events
@@ -11,14 +13,27 @@ from objstore.s3.operation import Access, row
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 
-__all__ = ["LISTEN"]
+__all__ = ["LISTEN", "all_buckets_error"]
 
+_MC: Final = re.compile(r"minio-go/\S+ mc")
+"""`mc` adds the name of its program file, such as `mc`, `mcli` or `mc.exe`."""
 _KEEP_ALIVE: Final = b'{"Records":null}\n'
 _HEADERS: Final = [
     (b"Content-Type", b"text/event-stream"),
     (b"Cache-Control", b"no-cache"),
     (b"X-Accel-Buffering", b"no"),
 ]
+
+
+def all_buckets_error(request: S3Request) -> ObjstoreError:
+    """Decline ListenNotification, which would need the change log of every bucket. `mc` hides the text of a NotImplemented error."""
+    text = (
+        "Listening to all buckets is not implemented by this server. Name a bucket instead, as in `mc watch ALIAS/BUCKET`, "
+        "and run one `mc mirror` for each bucket. `mc admin trace ALIAS` shows the requests to all buckets."
+    )
+    if _MC.search(request.headers.get("user-agent", "")):
+        return BadRequestError(text)
+    return NotImplementedByStore(text, operation="ListenNotification")
 
 
 def _decode(request: S3Request, _document: object) -> NotificationRule:

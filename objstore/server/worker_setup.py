@@ -15,6 +15,7 @@ from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.messages import Assignment
 from objstore.server.workers.supervisor import WorkerSetup
+from objstore.server.workers.trace_polls import trace_workers
 
 __all__ = ["make_workers"]
 
@@ -50,5 +51,6 @@ def make_workers(
     )
     workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)
+    trace_workers(router, gateway.instruments.live, workers.serving)
     process.readiness.add_notice("workers", workers.notice)
     return workers

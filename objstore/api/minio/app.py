@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import MutableMapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 from urllib.parse import parse_qs, urljoin
 
@@ -21,8 +22,10 @@ from objstore.api.minio import (
     remote_targets,
     service_accounts,
     store,
+    trace,
     users,
 )
+from objstore.api.minio.declined import declined, printable_body
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
@@ -45,11 +48,18 @@ from objstore.iam.parameters import Parameters
 from objstore.machine import ThreadPool
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
 from objstore.observability import audit
+from objstore.observability.live_trace import LiveTrace
 from objstore.policy.caller import Caller
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
-from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
+from objstore.s3.signature import (
+    Authenticated,
+    Authenticator,
+    RegionPolicy,
+    SignedParts,
+    SigningKeyCache,
+)
 
 __all__ = ["ROUTES", "MinioAdminApi"]
 
@@ -66,6 +76,7 @@ ROUTES: Final = {
         kms,
         remote_targets,
         configuration,
+        trace,
     )
     for route in module.ROUTES
 }
@@ -83,14 +94,15 @@ _JSON: Final = (b"Content-Type", b"application/json")
 
 
 class MinioAdminApi:
-    """Serves the routes in `ROUTES`, and "not implemented" for all others."""
+    """Serves the routes in `ROUTES`, and declines all others with their alternative."""
 
     def __init__(
-        self, edge: Edge, pipeline: Pipeline, backend: Backend, *, public_host: str
+        self, edge: Edge, pipeline: Pipeline, backend: Backend, live: LiveTrace, *, public_host: str
     ) -> None:
         self._edge = edge
         self._pipeline = pipeline
         self._backend = backend
+        self._live = live
         # Admin clients sign for an empty region, so a strict region setting does not apply.
         self._authenticator = Authenticator(
             edge.identities, SigningKeyCache(), RegionPolicy(edge.region), public_host=public_host
@@ -111,42 +123,41 @@ class MinioAdminApi:
         except ObjstoreError as error:
             reply = self._error_reply(error, scope, request_id)
             observer.request_refused(name, request_id, reply.status, error, scope)
+            reply = _for_go_client(reply, error, scope)
         except Exception as error:  # noqa: BLE001 - becomes a response, as in the S3 pipeline
             observer.request_failed(name, request_id, error)
             reply = self._error_reply(InvariantError("internal error"), scope, request_id)
         envelope = self._pipeline.envelope(request_id)
-        sent = await send_reply(send, reply, envelope, is_head=scope["method"] == "HEAD")
-        observer.request_done(
-            name,
-            reply.status,
-            seconds=clock.monotonic_s() - started_s,
-            bytes_in=len(body),
-            bytes_out=sent,
-            request_id=request_id,
-        )
+        done = partial(observer.request_done, name, bytes_in=len(body), request_id=request_id)
+        if isinstance(reply, Reply):
+            sent = await send_reply(send, reply, envelope, is_head=scope["method"] == "HEAD")
+            done(reply.status, seconds=clock.monotonic_s() - started_s, bytes_out=sent)
+        else:  # Counted at its start, because its length is no latency.
+            done(200, seconds=clock.monotonic_s() - started_s, bytes_out=0)
+            await reply.send(send, envelope)
 
     async def _respond(
         self, scope: MutableMapping[str, Any], route: Route | None, body: bytes
-    ) -> Reply:
+    ) -> Reply | trace.TraceStream:
         query = parse_qs(scope["query_string"].decode("latin-1"))
         if route is not None:
             bucket = query.get("bucket") if route.is_on_bucket else None
             audit.note_access(f"admin:{route.action}", BUCKET_ARN + bucket[0] if bucket else "*")
             audit.note_parameters({"Status": query.get("status", [""])[0]}.get)
         await self._pipeline.ensure_current()
-        caller, secret = self._authenticate(scope, body)
+        proof, caller, secret = self._authenticate(scope, body)
         audit.note_caller(caller)
         if caller.pin is not None:
             raise AccessDenied(
                 "Credentials that are pinned to a snapshot cannot use the admin API."
             )
         if route is None:
-            raise _not_implemented(scope)
+            raise declined(scope["method"], scope["raw_path"].decode("latin-1"))
         key = None
         if route.decrypts:
             key = await self._derive(secret, salt_of(body))
             await self._pipeline.ensure_current()
-            caller, _ = self._authenticate(
+            _, caller, _ = self._authenticate(
                 scope, body
             )  # the key may have been revoked during the wait
             body = decrypt(key, body)
@@ -159,6 +170,11 @@ class MinioAdminApi:
             host=dict(scope["headers"]).get(b"host", b"").decode("latin-1"),
         )
         result = await _serve(route, request.named(route.action))
+        if isinstance(result, trace.TraceRequest):
+            renew = partial(self._renew, route, request, proof, secret)
+            return trace.TraceStream(
+                self._live, result, self._edge.clock, renew, lambda: self._pipeline.is_draining
+            )
         if result is None:
             return Reply(route.status, [*route.headers])
         content = result if isinstance(result, bytes) else msgspec.json.encode(result)
@@ -166,8 +182,23 @@ class MinioAdminApi:
             content = encrypt(key or await self._derive(secret, None), content)
         return Reply(route.status, [_JSON], content)
 
-    def _authenticate(self, scope: MutableMapping[str, Any], body: bytes) -> tuple[Caller, str]:
-        """Return the caller and its secret key."""
+    async def _renew(
+        self, route: Route, request: AdminRequest, proof: Authenticated, secret: str
+    ) -> None:
+        """Authorize a stream again, with the current keys and policies. Its signature may have expired by now."""
+        await self._pipeline.ensure_current()
+        if self._edge.identities.secret_of(proof.access_key) != secret:
+            raise AccessDenied
+        now = self._edge.clock.now()
+        call = IamCall(
+            self._pipeline.caller_of(proof, now), Parameters({}), now, request.call.origin
+        )
+        await route.serve(replace(request, call=call).named(route.action))
+
+    def _authenticate(
+        self, scope: MutableMapping[str, Any], body: bytes
+    ) -> tuple[Authenticated, Caller, str]:
+        """Return the verified signature, the caller and its secret key."""
         now, identities = self._edge.clock.now(), self._edge.identities
         parts = SignedParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
@@ -180,7 +211,7 @@ class MinioAdminApi:
             raise AccessDenied
         if self._pipeline.is_draining:
             raise Draining
-        return self._pipeline.caller_of(proof, now), secret
+        return proof, self._pipeline.caller_of(proof, now), secret
 
     async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
         if cached := self._last_key.get((secret, salt)):
@@ -227,9 +258,9 @@ async def _serve(route: Route, request: AdminRequest) -> Any:
     return await route.serve(request)
 
 
-def _not_implemented(scope: MutableMapping[str, Any]) -> AdminError:
-    path = scope["raw_path"].decode("latin-1")
-    message = f"The MinIO admin operation {scope['method']} {path} is not implemented by objstore."
-    if path.startswith("/minio/admin/v4/"):
-        return AdminError(426, "XMinioAdminVersionMismatch", f"{message} Use version 3 of the API.")
-    return AdminError(501, "NotImplemented", message)
+def _for_go_client(reply: Reply, error: ObjstoreError, scope: MutableMapping[str, Any]) -> Reply:
+    """Replace the response to a declined operation if `mc` could not print it."""
+    if reply.status == 501 and b"madmin-go" in dict(scope["headers"]).get(b"user-agent", b""):
+        body = printable_body(scope["path"], error.message)
+        return reply if body is None else Reply(200, [_JSON], body)
+    return reply

@@ -78,7 +78,9 @@ async def _set_quota(request: AdminRequest) -> None:
     wanted = request.document(_Quota)
     if wanted.rate or wanted.requests or wanted.quotatype not in {"", "hard"}:
         raise AdminError(
-            501, "NotImplemented", "Quotas other than a hard size limit are not implemented."
+            501,
+            "NotImplemented",
+            "Quotas other than a hard size limit are not implemented. For rate limits, use `objstore-node limit set` instead.",
         )
 
     def limited(present: BucketRecord) -> BucketRecord:

@@ -89,6 +89,7 @@ from objstore.server.workers.denials import gather_from_nodes
 from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
 from objstore.server.workers.peer_health import register_peer_health
+from objstore.server.workers.trace_polls import trace_nodes
 from objstore.service.policy_warnings import register_policy_warnings
 from objstore.service.quota_writes import cluster_writes
 from objstore.storage.timed_system import TimedSystem
@@ -204,6 +205,7 @@ class ClusterBackend(Backend):
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)
         gather_from_nodes(peers.router, gateway.refused, peers.others)
+        trace_nodes(peers.router, gateway.instruments.live, peers.others)
 
     def _serve_tolerance(self) -> ClusterSurvey:
         async def mirror_copies() -> int:

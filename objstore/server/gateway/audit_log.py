@@ -6,7 +6,7 @@ Only the fields below are logged. Query strings, bodies and credential headers n
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from objstore.api.edge import Edge
@@ -14,11 +14,10 @@ from objstore.iam.denials import statement_name
 from objstore.iam.directory import Directory
 from objstore.model.instant import MS_PER_SECOND
 from objstore.observability.audit import Access, RequestRecord, claimed_key
-from objstore.observability.audit_writer import AuditWriter
 from objstore.policy.decision import Source
 from objstore.s3.dates import iso_date
 
-__all__ = ["AuditLog"]
+__all__ = ["AuditFormat", "AuditLog"]
 
 _AUTHENTICATION_ERRORS: Final = frozenset(
     {
@@ -44,16 +43,34 @@ _USER_AGENT_CHARS: Final = 256
 
 
 class AuditLog:
-    """Formats request records."""
+    """Writes request records as lines."""
 
-    def __init__(self, writer: AuditWriter, edge: Edge, directory: Directory, node: str) -> None:
-        self._writer = writer
+    def __init__(self, append: Callable[[bytes], None], audit: AuditFormat) -> None:
+        self._append = append
+        self._audit = audit
+
+    def log_request(self, record: RequestRecord, scope: Mapping[str, Any], seconds: float) -> None:
+        self._write(self._audit.request(record, scope, seconds))
+
+    def log_resource(self, record: RequestRecord, access: Access) -> None:
+        self._write(self._audit.resource(record, access))
+
+    def _write(self, line: Mapping[str, object]) -> None:
+        self._append(_ENCODE(line).encode("ascii") + b"\n")
+
+
+class AuditFormat:
+    """Turns request records into the fields of their lines."""
+
+    def __init__(self, edge: Edge, directory: Directory, node: str) -> None:
         self._identities = edge.identities
         self._clock = edge.clock
         self._directory = directory
         self._node = node
 
-    def log_request(self, record: RequestRecord, scope: Mapping[str, Any], seconds: float) -> None:
+    def request(
+        self, record: RequestRecord, scope: Mapping[str, Any], seconds: float
+    ) -> dict[str, object]:
         headers = dict(scope["headers"])
         access = record.access or Access(
             f"{record.api}:{record.operation or record.method}", record.path
@@ -74,13 +91,10 @@ class AuditLog:
             "parameters": record.parameters,
             "trace_id": record.trace_id,
         }
-        self._write(line | {name: value for name, value in optional.items() if value})
+        return line | {name: value for name, value in optional.items() if value}
 
-    def log_resource(self, record: RequestRecord, access: Access) -> None:
-        self._write(self._line("resource", record, access, *self._decision(record, access, 0)))
-
-    def _write(self, line: Mapping[str, object]) -> None:
-        self._writer.append(_ENCODE(line).encode("ascii") + b"\n")
+    def resource(self, record: RequestRecord, access: Access) -> dict[str, object]:
+        return self._line("resource", record, access, *self._decision(record, access, 0))
 
     def _line(
         self, kind: str, record: RequestRecord, access: Access, decision: str, reason: str

@@ -139,9 +139,11 @@ class Gateway(Struct, frozen=True):
             websites = Websites(self.pipeline, self.edge, read, domains)
             sites = websites.bucket_of, wrap(websites, "website")
         queries, iceberg = wrap(self.queries, "iam"), LazyApp(self._iceberg)
-        return NodeApp(
+        app = NodeApp(
             s3, pages, scrapes, self.edge.names, queries, minio, iceberg=iceberg, websites=sites
         )
+        self.instruments.switch(self.pipeline, "s3", partial(setattr, app, "s3"))
+        return app
 
     def _iceberg(self) -> Asgi:
         from objstore.iceberg.app import CatalogParts, IcebergApi  # noqa: PLC0415 - loaded on first use
@@ -194,7 +196,9 @@ class Gateway(Struct, frozen=True):
             self.ldap,
             self.services.compression,
         )
-        app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
+        app = MinioAdminApi(
+            self.edge, self.pipeline, backend, self.instruments.live, public_host=public_host
+        )
         return self.instruments.wrap(app, "minio-admin")
 
 

@@ -18,6 +18,7 @@ from typing import Any, Protocol
 import structlog
 from uvicorn.protocols.http.flow_control import FlowControl
 
+from objstore.api.respond import StreamDropped
 from objstore.model.errors import ClientDisconnected, InvariantError, check
 from objstore.scheduling.ticket import CURRENT
 from objstore.server.http.capacity import COUNTED_BYTES_MIN
@@ -179,7 +180,7 @@ class Exchange:
 
     def _report(self, error: Exception) -> None:
         method, path = self.scope["method"], self.scope["path"]
-        if self.is_disconnected:
+        if self.is_disconnected or isinstance(error, StreamDropped):
             _log.debug("client_gone", method=method, path=path)
         elif self.response_started:
             _log.error("answer_cut", method=method, path=path, exc_info=error)

@@ -51,6 +51,7 @@ from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.propagation import propagate_through_main, register_iam_wait
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
+from objstore.server.workers.trace_polls import trace_through_main
 from objstore.tasks import FEW_RESTARTS
 
 __all__ = ["run"]
@@ -161,6 +162,7 @@ async def _open(
     gateway = path.gateway
     router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
+    trace_through_main(router, gateway.instruments.live, context.main)
     router.register_immediate(WORKER_USAGE, lambda _: gateway.scheduler.accounts.usage())
     exchange = partial(report_demands_to_main, context.main, context.name)
     await process.start(partial(gateway.scheduler.accounts.share_limits, exchange))
