@@ -31,6 +31,7 @@ FEATURES = (
     "e2e/test_boto3_objects.py",
     "e2e/test_clients_minio.py",
     "e2e/test_integrations.py",
+    "e2e/test_live_trace.py",
     "e2e/test_merge.py",
     "e2e/test_presigned_operations.py",
     "e2e/test_restart.py",

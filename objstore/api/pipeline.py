@@ -77,7 +77,7 @@ from objstore.s3.signature import (
 from objstore.s3.snapshots import SNAPSHOT_HEADERS, snapshot_to_read, with_snapshot_headers
 from objstore.s3.target import parse_target
 from objstore.scheduling.ticket import Scheduler
-from objstore.service.notifications import EventStream
+from objstore.service.listeners import EventStream
 from objstore.service.permits import FindEncryption, FindVersion, Permits
 from objstore.service.ports import Call
 
@@ -380,13 +380,12 @@ class Pipeline:
             context, caller=caller, bucket=bucket, now=now, encryption=None
         )
 
-    async def _renew_events(self, call: Call) -> BucketRecord:
-        """Return the current bucket record if an event stream may go on. A console session cannot be checked again."""
+    async def _renew_events(self, call: Call) -> AuthorizationContext:
+        """Return the current context if an event stream may go on. A console session cannot be checked again."""
         await call.permission.renew()
-        bucket = call.permission.context.bucket
-        if self.is_draining or call.is_from_console or bucket is None:
+        if self.is_draining or call.is_from_console:
             raise AccessDenied
-        return bucket
+        return call.permission.context
 
     def _resolve(self, exchange: Exchange) -> tuple[S3Request, Operation]:
         scope = exchange.scope

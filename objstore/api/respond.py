@@ -27,7 +27,14 @@ class StreamAborted(Exception):
 
 
 class StreamDropped(Exception):
-    """Cuts the connection of an endless response on purpose, without waiting for the client to read it."""
+    """Ends a chunked response on purpose as incomplete, without waiting for the client to read it.
+
+    Go's HTTP client quotes `reason`, which is one line of text, in the error of its next read.
+    """
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__(reason)
+        self.reason = reason
 
 
 async def send_reply(

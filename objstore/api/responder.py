@@ -18,6 +18,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.objects import BucketRecord
+from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.control import is_control, wrapped
 from objstore.s3.cors import shared_headers
 from objstore.s3.errors import error_code, error_reply
@@ -30,17 +31,17 @@ from objstore.s3.operation import Access, Encoder
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
 from objstore.scheduling.ticket import CURRENT
-from objstore.service.notifications import EventStream
+from objstore.service.listeners import EventStream
 from objstore.service.objects import ObjectStream
 
 __all__ = ["AuthorizedEvents", "Responder"]
 
 
 class AuthorizedEvents(NamedTuple):
-    """The output of ListenBucketNotification, with the check that is repeated while it is sent."""
+    """The output of a request for events, with the check that is repeated while it is sent."""
 
     stream: EventStream
-    authorize: Callable[[], Awaitable[BucketRecord]]
+    authorize: Callable[[], Awaitable[AuthorizationContext]]
 
 
 class Responder:
@@ -150,9 +151,9 @@ async def send_events(
     headers: HeaderPairs,
     keep_alive: bytes,
     stream: EventStream,
-    authorize: Callable[[], Awaitable[BucketRecord]],
+    authorize: Callable[[], Awaitable[AuthorizationContext]],
 ) -> int:
-    """Stream ListenBucketNotification until the client leaves, the server stops or `authorize` fails. Return the bytes sent.
+    """Stream events until the client leaves, the server stops or `authorize` fails. Return the bytes sent.
 
     Authorization is repeated for each page, so a revoked key or a changed policy ends the stream. Clients then reconnect, and
     get the error. `keep_alive` is sent when there is no event, which also detects a client that has left.
@@ -161,12 +162,12 @@ async def send_events(
     CURRENT.get().end_turn()
     sent, lines = 0, keep_alive
     with suppress(ObjstoreError):
-        bucket = await authorize()
+        context = await authorize()
         while True:
             await send({"type": "http.response.body", "body": lines, "more_body": True})
             sent += len(lines)
-            lines = await stream.read(bucket) or keep_alive
-            bucket = await authorize()
+            lines = await stream.read(context) or keep_alive
+            context = await authorize()
     with suppress(ObjstoreError):
         await send({"type": "http.response.body", "body": b""})
     return sent

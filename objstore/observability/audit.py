@@ -26,6 +26,7 @@ __all__ = [
     "note_access",
     "note_access_key",
     "note_caller",
+    "note_error",
     "note_operation",
     "note_parameters",
     "note_signed_in",
@@ -122,6 +123,12 @@ def note_access(
     """Record an action. Without `is_allowed`, the decision follows from the response status."""
     if (record := CURRENT.get()) is not None:
         record.add(Access(action, resource, is_allowed, decision))
+
+
+def note_error(code: str) -> None:
+    """Record the error of a response whose status does not show it."""
+    if (record := CURRENT.get()) is not None:
+        record.error = code
 
 
 def note_operation(service: str, name: str) -> None:

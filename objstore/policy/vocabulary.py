@@ -113,7 +113,7 @@ _OWN_ACTIONS: Final = actions_named(
 SERVED_ACTIONS: Final = frozenset().union(
     OBJECT_ACTIONS,
     BUCKET_ACTIONS,
-    actions_named("s3", "CreateBucket ListAllMyBuckets"),
+    actions_named("s3", "CreateBucket ListAllMyBuckets ListenNotification"),
     _IAM_ACTIONS,
     _STS_ACTIONS,
     _OWN_ACTIONS,
@@ -130,7 +130,7 @@ KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     DeleteStorageLensConfiguration DeleteStorageLensConfigurationTagging DeleteStorageLensGroup DescribeJob
     ForceDeleteBucket GetAccessGrant GetAccessPoint GetAccessPointPolicy GetAccessPointPolicyStatus
     GetAccountPublicAccessBlock GetDataAccess GetJobTagging GetMultiRegionAccessPoint GetStorageLensConfiguration
-    GetStorageLensDashboard ListAccessGrants ListAccessPoints ListenNotification ListJobs
+    GetStorageLensDashboard ListAccessGrants ListAccessPoints ListJobs
     ListMultiRegionAccessPoints ListStorageLensConfigurations PauseReplication PutAccessPointPolicy
     PutAccessPointPolicyForObjectLambda PutAccessPointPublicAccessBlock PutAccountPublicAccessBlock PutJobTagging
     PutMultiRegionAccessPointPolicy PutStorageLensConfiguration PutStorageLensConfigurationTagging UpdateJobPriority

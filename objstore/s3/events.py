@@ -110,6 +110,12 @@ class EventEncoder:
                 return self._event(change, rule_id)
         return None
 
+    def bucket_record(self, name: str, now: Instant) -> bytes:
+        """Return MinIO's record of an event of the bucket itself."""
+        entity = _Entity("1.0", "Config", self._described, _Object(""))
+        head = "2.0", "minio:s3", self._bucket.region, _time_text(now), name
+        return _encode(_Record(*head, {"principalId": ""}, {}, {}, entity))
+
     def _event(self, change: Change, rule_id: str) -> Event:
         cause, key = change.cause, change.key.decode("utf-8", "replace")
         path, region = f"{self._bucket.name}/{key}", self._bucket.region

@@ -19,7 +19,7 @@ from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
 from objstore.s3.inventory import with_inventory
-from objstore.s3.listen import LISTEN
+from objstore.s3.listen import LISTEN, LISTEN_TO_ALL
 from objstore.s3.minio_replication import MINIO_REPLICATION
 from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, row
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
@@ -45,6 +45,7 @@ SERVICE_OPERATIONS: Final[tuple[Operation, ...]] = (
         parameters="max-buckets continuation-token prefix bucket-region",
         handler="list_buckets",
     ),
+    LISTEN_TO_ALL,
     row(
         "ListDirectoryBuckets",
         "GET /?{max-directory-buckets}",

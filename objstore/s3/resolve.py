@@ -27,7 +27,6 @@ from objstore.model.errors import (
     PreconditionFailed,
 )
 from objstore.s3.arguments import invalid_argument
-from objstore.s3.listen import all_buckets_error
 from objstore.s3.minio_extensions import refuse_parameters
 from objstore.s3.misdirected import require_level, require_named
 from objstore.s3.operation import Operation
@@ -160,8 +159,6 @@ def _row_of(request: S3Request) -> Operation:
     if not query.first:
         rows = _PLAIN_ROWS.get((method, level), ())
     else:
-        if method == "GET" and level == _SERVICE and "events" in query.first:
-            raise all_buckets_error(request)
         refuse_parameters(query.first)
         flag = _subresource(method, query)
         headers = _with_hoisted_sources(headers, query)

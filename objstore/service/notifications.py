@@ -1,15 +1,13 @@
-"""The request side of notifications: validation of destinations, and the event stream of ListenBucketNotification."""
+"""The request side of notifications: validation of destinations."""
 
 from __future__ import annotations
 
-import asyncio
-from typing import Any, Final
+from typing import Any
 
 import structlog
 
-from objstore.model.errors import InvalidArgument, Unavailable
+from objstore.model.errors import InvalidArgument
 from objstore.model.notifications import NotificationRule, Notifications
-from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
@@ -17,63 +15,23 @@ from objstore.outbound.senders.sender import Message
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import Configuration
 from objstore.s3.configurations.notification import NOTIFICATION, NotificationRequest
-from objstore.s3.events import EventEncoder, encode_test_event
-from objstore.service.change_feed import ChangeFeed
+from objstore.s3.events import encode_test_event
 from objstore.service.configurations import ConfigurationService
 from objstore.service.grants import notification_denial
 from objstore.service.ports import Call, SetConfiguration
 from objstore.service.targets import TargetRegistry
-from objstore.service.writes.path import WritePath
 
-__all__ = ["EventStream", "NotificationService"]
-
-_WAIT_S: Final = 1.0
-_GAP: Final = b'{"Records":null,"Err":"events were lost because this client read too slowly"}\n'
+__all__ = ["NotificationService"]
 
 _log = structlog.get_logger("objstore.notifications")
 
 
-class EventStream:
-    """The events of one listener, from the time of its request."""
-
-    def __init__(
-        self, feed: ChangeFeed, bucket: BucketRecord, rule: NotificationRule, token: str
-    ) -> None:
-        self._feed = feed
-        self._token = token
-        self._encoder = EventEncoder(bucket, [rule], is_minio=True, quotes_keys=False)
-
-    async def read(self, bucket: BucketRecord) -> bytes:
-        """Return the next JSON lines, or nothing after about a second."""
-        try:
-            page = await self._feed.read(bucket, self._token, limit=1000, wait_s=_WAIT_S)
-        except Unavailable:  # A client that reconnected would miss the events in between.
-            await asyncio.sleep(_WAIT_S)
-            return b""
-        self._token = page.token
-        events = filter(None, map(self._encoder.encode, page.changes))
-        lines = b"".join([b'{"Records":[%b]}\n' % event.record for event in events])
-        return _GAP + lines if page.has_gap else lines
-
-
 class NotificationService:
-    """Adds validation to the generic handlers of the notification configuration, and serves listeners."""
+    """Adds validation to the generic handlers of the notification configuration."""
 
-    def __init__(
-        self,
-        configurations: ConfigurationService,
-        targets: TargetRegistry,
-        feed: ChangeFeed,
-        writes: WritePath,
-    ) -> None:
-        self._writes = writes
+    def __init__(self, configurations: ConfigurationService, targets: TargetRegistry) -> None:
         self._configurations = configurations
         self._targets = targets
-        self._feed = feed
-
-    async def listen_bucket_notification(self, call: Call, rule: NotificationRule) -> EventStream:
-        with self._writes.holding_back(call.bucket):
-            return EventStream(self._feed, call.bucket, rule, await self._feed.start(call.bucket))
 
     def validating(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it validates new destinations first."""

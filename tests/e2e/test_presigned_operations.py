@@ -186,7 +186,7 @@ def test_no_operation_is_missing():
     """What the server comes to serve gets a link here; what is refused or answered as unset needs none."""
     methods = boto3.client("s3", region_name="us-east-1").meta.method_to_api_mapping
     linked = {methods[operation] for operation, *_ in STEPS}
-    linked.add("ListenBucketNotification")  # AWS SDKs lack it.
+    linked |= {"ListenBucketNotification", "ListenNotification"}  # AWS SDKs lack them.
     without = {"get_unset_setting", "delete_unset_setting"}
     served = {row.name for row in OPERATIONS if row.handler and row.handler not in without}
     not_of_s3 = {

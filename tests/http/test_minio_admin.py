@@ -311,6 +311,7 @@ def test_every_route_is_authorized(story, statements, is_allowed):
     assert {route.path for route in app.ROUTES.values()} - REQUESTS.keys() == {
         "set-bucket-quota",
         "datausageinfo",
+        "trace",  # See test_minio_trace.py.
         *(route.path for route in app.remote_targets.ROUTES),  # See test_target_grants.py.
         *(route.path for route in app.ROUTES.values() if "ldap" in route.path),  # See test_ldap.py.
         "revoke-tokens/builtin",  # Likewise.

@@ -23,7 +23,7 @@ from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
-from objstore.service import change_feed, notifications
+from objstore.service import change_feed, listeners
 from objstore.testing.events import EventReceiver
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.certificates import make_certificates
@@ -41,7 +41,7 @@ ANN = {"access_key": "ann-key", "secret_key": "ann-secret-0123"}
 def _quick(monkeypatch):
     monkeypatch.setattr(change_consumer, "_BACKOFF_S_FIRST", 0.01)
     monkeypatch.setattr(change_consumer.ChangeConsumer, "backoff_s_max", 0.05)
-    monkeypatch.setattr(notifications, "_WAIT_S", 0)
+    monkeypatch.setattr(listeners, "_WAIT_S", 0)
     monkeypatch.setattr(change_log, "_SAVE_S", 0.05)
     monkeypatch.setattr(targets, "_PROBE_S", 60)
 
@@ -531,7 +531,7 @@ def test_listener_gets_events_until_it_loses_access(run):
         ann = web.as_user(*ANN.values())
         assert (await ann.ask("GET", "/box", query)).status == 403
         assert (await web.ask("GET", "/box", (("events", "all"),))).code == "InvalidArgument"
-        assert (await web.ask("GET", "/", query)).status == 501
+        assert (await ann.ask("GET", "/", (("events", "all"),))).code == "InvalidArgument"
         allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:ListenBucketNotification"}
         policy = {"Version": "2012-10-17", "Statement": [allow | {"Resource": "arn:aws:s3:::box"}]}
         await web.ask("DELETE", "/box", (("publicAccessBlock", ""),))

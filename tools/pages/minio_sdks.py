@@ -38,7 +38,7 @@ These work under `server` and `serve`.
 |---|---|
 | Listings with metadata and tags (`metadata=true`) | |
 | Unsorted listings (`unsorted=true`) | The listing is sorted, which is one of the allowed orders |
-| Listening for a bucket's events (`events`) | Events for reads are [never sent](notifications.md#minio-compatibility) |
+| Listening for events (`events`) | Events for reads are [never sent](notifications.md#minio-compatibility) |
 | Replication metrics and resync, `DeleteReplication` | See [`mc replicate`](targets.md#mc-replicate) |
 | `AssumeRoleWithLDAPIdentity` | See [LDAP](ldap.md) |
 | Lifecycle rules with `withUpdatedAt`, which minio-go always sends | The response has no time of the last change |
@@ -54,8 +54,8 @@ never forwards a read to another site.
 |---|---|---|
 {extensions}
 
-So do appends (`x-amz-write-offset-bytes`), writes with an ETag in `If-None-Match`, listening to all buckets,
-a resync with `older-than`, and S3 Select. A forced creation of a new bucket and a forced deletion of an empty bucket succeed.
+So do appends (`x-amz-write-offset-bytes`), writes with an ETag in `If-None-Match`, a resync with `older-than`, and S3 Select.
+A forced creation of a new bucket and a forced deletion of an empty bucket succeed.
 """
 
 

@@ -25,7 +25,12 @@ from objstore.api.minio import (
     trace,
     users,
 )
-from objstore.api.minio.declined import declined, printable_body
+from objstore.api.minio.declined import (
+    declined,
+    fail_download,
+    is_registration_check,
+    needs_failed_download,
+)
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
@@ -117,19 +122,25 @@ class MinioAdminApi:
         started_s, request_id = clock.monotonic_s(), self._pipeline.next_request_id()
         route = ROUTES.get((scope["method"], scope["path"]))
         name, body = "Unknown" if route is None else f"Minio{route.action}", b""
+        reason = ""
         try:
             body = await read_body(receive)
             reply = await self._respond(scope, route, body)
         except ObjstoreError as error:
             reply = self._error_reply(error, scope, request_id)
             observer.request_refused(name, request_id, reply.status, error, scope)
-            reply = _for_go_client(reply, error, scope)
+            if reply.status == 501 and needs_failed_download(scope):
+                reason = error.message
         except Exception as error:  # noqa: BLE001 - becomes a response, as in the S3 pipeline
             observer.request_failed(name, request_id, error)
             reply = self._error_reply(InvariantError("internal error"), scope, request_id)
         envelope = self._pipeline.envelope(request_id)
         done = partial(observer.request_done, name, bytes_in=len(body), request_id=request_id)
-        if isinstance(reply, Reply):
+        if reason:
+            done(501, seconds=clock.monotonic_s() - started_s, bytes_out=0)
+            audit.note_error("NotImplemented")
+            await fail_download(send, envelope, reason)
+        elif isinstance(reply, Reply):
             sent = await send_reply(send, reply, envelope, is_head=scope["method"] == "HEAD")
             done(reply.status, seconds=clock.monotonic_s() - started_s, bytes_out=sent)
         else:  # Counted at its start, because its length is no latency.
@@ -151,8 +162,8 @@ class MinioAdminApi:
             raise AccessDenied(
                 "Credentials that are pinned to a snapshot cannot use the admin API."
             )
-        if route is None:
-            raise declined(scope["method"], scope["raw_path"].decode("latin-1"))
+        if route is None or is_registration_check(scope):
+            raise declined(scope)
         key = None
         if route.decrypts:
             key = await self._derive(secret, salt_of(body))
@@ -256,11 +267,3 @@ async def _serve(route: Route, request: AdminRequest) -> Any:
             await asyncio.sleep(_RETRY_S * attempt)
             request = replace(request, call=msgspec.structs.replace(request.call, resolved={}))
     return await route.serve(request)
-
-
-def _for_go_client(reply: Reply, error: ObjstoreError, scope: MutableMapping[str, Any]) -> Reply:
-    """Replace the response to a declined operation if `mc` could not print it."""
-    if reply.status == 501 and b"madmin-go" in dict(scope["headers"]).get(b"user-agent", b""):
-        body = printable_body(scope["path"], error.message)
-        return reply if body is None else Reply(200, [_JSON], body)
-    return reply

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
-
-import msgspec
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple, NoReturn
 
 from objstore.api.minio.request import AdminError
+from objstore.api.respond import Send, StreamDropped
+from objstore.s3.reply import HeaderPairs
 
-__all__ = ["HINTS", "Hint", "declined", "printable_body"]
+__all__ = [
+    "HINTS",
+    "Hint",
+    "declined",
+    "fail_download",
+    "is_registration_check",
+    "needs_failed_download",
+]
 
 
 class Hint(NamedTuple):
@@ -70,7 +78,7 @@ HINTS: Final = (
     Hint(
         "remote tiers",
         "tier tier-stats",
-        "objstore has no equivalent. Schedule rclone move instead, or keep a remote copy with `mc replicate add`; "
+        "Schedule `rclone move` instead, or keep a remote copy with `mc replicate add`; "
         "see docs/goals.md",
     ),
     Hint(
@@ -109,7 +117,7 @@ HINTS: Final = (
     Hint(
         "real-time metrics",
         "metrics scanner",
-        "Use `objstore-node job list`, `objstore-node scrub status`, `objstore-node top` or `mc admin prometheus metrics` instead",
+        "Use `objstore-node job list`, `objstore-node scrub status` or `mc admin prometheus metrics` instead",
     ),
     Hint(
         "the list of locks",
@@ -133,9 +141,10 @@ HINTS: Final = (
         "Use `objstore-node locate BUCKET KEY` instead, which shows where an object is stored",
     ),
     Hint(
-        "licenses",
-        "license-info",
-        "`objstore-node` needs no license key or registration",
+        "licenses and `mc support`",
+        "license-info subnet",
+        "objstore needs no license or registration. Use `objstore-node status` instead for diagnostics, `objstore-node top` "
+        "for busy clients, `objstore-node bench` for speed tests, and `objstore-node locate BUCKET KEY` to inspect an object",
     ),
     Hint(
         "details of temporary credentials",
@@ -151,17 +160,32 @@ HINTS: Final = (
 )
 _BY_SEGMENT: Final = {segment: hint for hint in HINTS for segment in hint.paths.split()}
 _OTHERWISE: Final = "See `objstore-node --help` instead, and docs/migrating-from-minio.md for the operations that work"
+_PREFIX: Final = "/minio/admin/v3/"
+_DISCARDING_PATHS: Final = frozenset(
+    _PREFIX + name
+    for name in ("export-bucket-metadata", "export-iam", "healthinfo", "inspect-data", "metrics")
+)
+_PROXY_HEADERS: Final = frozenset(
+    {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-proto", b"x-real-ip"}
+)
 
 
-def _hint(path: str) -> Hint | None:
-    """`path` is `/minio/API/VERSION/SEGMENT...`."""
-    _, _, api, _, segment, *_ = f"{path}////".split("/")
+def is_registration_check(scope: Mapping[str, Any]) -> bool:
+    """Each command of `mc support` and `mc license` first reads the settings of `subnet`, and stops at an error."""
+    return (scope["path"], scope["query_string"]) == (f"{_PREFIX}get-config-kv", b"key=subnet")
+
+
+def _hint(scope: Mapping[str, Any]) -> Hint | None:
+    """A path is `/minio/API/VERSION/SEGMENT...`."""
+    if is_registration_check(scope):
+        return _BY_SEGMENT["subnet"]
+    _, _, api, _, segment, *_ = f"{scope['path']}////".split("/")
     return _BY_SEGMENT.get("kms" if api == "kms" else segment)
 
 
-def declined(method: str, path: str) -> AdminError:
+def declined(scope: Mapping[str, Any]) -> AdminError:
     """Return the error for a request that has no route. Its advice has no final period, because `mc` adds one."""
-    hint = _hint(path)
+    hint, method, path = _hint(scope), scope["method"], scope["raw_path"].decode("latin-1")
     feature = f" ({hint.feature})" if hint else ""
     message = f"The MinIO admin operation {method} {path}{feature} is not implemented by objstore."
     if path.startswith("/minio/admin/v4/"):
@@ -169,15 +193,21 @@ def declined(method: str, path: str) -> AdminError:
     return AdminError(501, "NotImplemented", f"{message} {hint.advice if hint else _OTHERWISE}")
 
 
-def printable_body(path: str, message: str) -> bytes | None:
-    """Return a body with status 200 that makes MinIO's Go client fail with `message`, if the operation needs and has one.
+def needs_failed_download(scope: Mapping[str, Any]) -> bool:
+    """Tell whether the client would discard the body of an error response unread, as MinIO's Go client does for some operations.
 
-    For some operations, that client discards the body of an error response before it parses it. A health report has a field for an
-    error. Metrics have none that ends the call, but the client quotes a time that it cannot parse. Exports have no such body: the
-    client would save it and report success.
+    A proxy would not forward the reason of a failed download, so its clients get the error response.
     """
-    if path == "/minio/admin/v3/healthinfo":
-        return msgspec.json.encode({"error": message})
-    if path == "/minio/admin/v3/metrics":
-        return msgspec.json.encode({"aggregated": {"scanner": {"collected": message}}})
-    return None
+    headers = dict(scope["headers"])
+    return (
+        scope["path"] in _DISCARDING_PATHS
+        and b"madmin-go" in headers.get(b"user-agent", b"")
+        and scope.get("http_version") == "1.1"
+        and _PROXY_HEADERS.isdisjoint(headers)
+    )
+
+
+async def fail_download(send: Send, envelope: HeaderPairs, reason: str) -> NoReturn:
+    """Start a response with status 200, and break it off with a reason that the client prints."""
+    await send({"type": "http.response.start", "status": 200, "headers": envelope})
+    raise StreamDropped(reason)

@@ -47,6 +47,7 @@ from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.linked_copies import LinkedCopies
 from objstore.service.linking import Linker
+from objstore.service.listeners import Listeners
 from objstore.service.listing import ListingService
 from objstore.service.lost_data import LostData
 from objstore.service.merge import MergeService
@@ -110,7 +111,7 @@ class Services:
         merge_rules = MergeRules(catalog, self.configurations, trusted_time, ids)
         locks = LockedBuckets(ids, trusted_time, metrics)
         writes = WritePath(catalog, quotas, locks, merge_rules, clock)
-        self.notifications = NotificationService(self.configurations, targets, self.feed, writes)
+        self.notifications = NotificationService(self.configurations, targets)
         self._locks = ObjectLockService(
             registry,
             catalog,
@@ -143,7 +144,7 @@ class Services:
             TaggingService(catalog, updater),
             ObjectEncryptionService(catalog, writes, keys, ids),
             self.lists,
-            self.notifications,
+            Listeners(self.feed, catalog, writes, self.buckets.list_buckets),
             MinioReplicationService(catalog, self.replication_rules),
             self._locks,
             self.configurations,

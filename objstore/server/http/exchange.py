@@ -170,6 +170,8 @@ class Exchange:
         except asyncio.CancelledError:
             self._connection.transport.abort()
             raise
+        except StreamDropped as dropped:
+            self._drop(dropped.reason)
         except Exception as error:  # noqa: BLE001 - the last edge: a request must not take others with it
             self._report(error)
             self._fail()
@@ -178,9 +180,18 @@ class Exchange:
                 _log.error("application_left_answer_open", path=self.scope["path"])
                 self._fail()
 
+    def _drop(self, reason: str) -> None:
+        """The reason takes the place of a trailer. A bare CR makes it invalid, so that a proxy does not complete the response."""
+        transport = self._connection.transport
+        if reason and self._is_chunked and not self.is_disconnected:
+            transport.write(b"%b0\r\n%b\r \r\n\r\n" % (self._head, reason.encode()))
+            transport.close()
+        else:
+            transport.abort()
+
     def _report(self, error: Exception) -> None:
         method, path = self.scope["method"], self.scope["path"]
-        if self.is_disconnected or isinstance(error, StreamDropped):
+        if self.is_disconnected:
             _log.debug("client_gone", method=method, path=path)
         elif self.response_started:
             _log.error("answer_cut", method=method, path=path, exc_info=error)

@@ -28,7 +28,7 @@ NOT_COMPARED = {
     ),
     "MinIO needs a remote tier": r"RestoreObject",
     "it reports or starts background work": r".*BucketReplication(Metrics|Resync)",
-    "its response does not end": "ListenBucketNotification",
+    "its response does not end": r"Listen(Bucket)?Notification",
 }
 """Patterns for the S3 operations of objstore that have no scenario, by reason."""
 

@@ -142,6 +142,7 @@ def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     assert {row.name for row in OPERATIONS if row.handler is not None} == names | {
         *CONFIGURATIONS,
         "ListenBucketNotification",
+        "ListenNotification",
         *(row.name for row in SNAPSHOT_OPERATIONS),
         *(row.name for row in MINIO_REPLICATION),
         *INVENTORY,
