@@ -21,15 +21,17 @@ def _start(server, path, query=(), headers=()):
 
 
 def test_a_trace_shows_each_request_once_and_ends_at_a_shutdown():
-    with S3Server(buckets=("box",), arguments=("--workers", "2"), syncs=False) as server:
-        with _start(server, "/minio/admin/v3/trace", (("s3", "true"),)) as watcher:
-            trace, paths = watcher.getresponse(), [f"/box/{number}" for number in range(20)]
-            for path in paths:
-                with _start(server, path) as connection:
-                    assert connection.getresponse().status == 404
-            assert sorted(json.loads(trace.readline())["path"] for _ in paths) == sorted(paths)
-            server.stop()
-            assert "shutting down" in json.loads(trace.readline())["msg"]
+    with (
+        S3Server(buckets=("box",), arguments=("--workers", "2"), syncs=False) as server,
+        _start(server, "/minio/admin/v3/trace", (("s3", "true"),)) as watcher,
+    ):
+        trace, paths = watcher.getresponse(), [f"/box/{number}" for number in range(20)]
+        for path in paths:
+            with _start(server, path) as connection:
+                assert connection.getresponse().status == 404
+        assert sorted(json.loads(trace.readline())["path"] for _ in paths) == sorted(paths)
+        server.stop()
+        assert "shutting down" in json.loads(trace.readline())["msg"]
 
 
 def test_a_declined_export_is_never_a_complete_download():

@@ -33,6 +33,7 @@ from objstore.api.minio import encryption, remote_targets
 from objstore.api.minio.config_compression import changed_setting
 from objstore.api.minio.config_line import ConfigLine
 from objstore.api.minio.config_targets import changed_target
+from objstore.api.minio.trace import parse_threshold
 from objstore.api.scrapes import verify_token
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
@@ -168,6 +169,7 @@ from objstore.s3.signature import (
 from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.target import parse_headers, parse_query, parse_target
+from objstore.server.gateway.trace_entries import redacted_query
 from objstore.server.http.proxies import TrustedProxies
 from objstore.service.change_feed import decode_token
 from objstore.setup.bucket_settings import SETTINGS, show_settings
@@ -934,6 +936,15 @@ def fuzz_minio_config(data: bytes) -> None:
         else:
             setting = changed_setting(CompressionSetting(), line.pairs())
             assert b"allow_encryption" in data or not setting.allows_encrypted
+
+
+def fuzz_minio_trace(data: bytes) -> None:
+    """The threshold of `mc admin trace`, and the query of a traced request."""
+    with suppress(QueryRefusal):
+        assert parse_threshold(_text(data)) >= 0
+    shown = redacted_query(b"LDAPPassword=\xff-secret&" + data)
+    assert shown.isprintable()
+    assert "\xff-secret" not in shown or b"-secret" in data
 
 
 def fuzz_setup(data: bytes) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from objstore.api.minio import app
 from objstore.service import listeners
+from objstore.testing.raw_client import RawCall
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny
 from tests.kit.waiting import until
 
@@ -37,14 +38,12 @@ async def listening(web):
                 path = f"{one['s3']['bucket']['name']}/{one['s3']['object']['key']}"
                 events.append((one["eventName"], path))
 
-    task = asyncio.create_task(web.send(web.signed("GET", "/", QUERY), send=keep))
-    try:
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(web.send(web.signed("GET", "/", QUERY), send=keep))
         await until(lambda: messages)
         assert messages[0]["status"] == 200
         yield events, task
-    finally:
         task.cancel()
-        await asyncio.wait([task])
 
 
 def test_buckets_are_followed_as_they_come_and_go(run):
@@ -97,6 +96,7 @@ def test_a_listener_sees_only_its_account_and_no_denied_bucket(run):
         tenant = web.as_user(pair["AccessKeyId"], pair["SecretAccessKey"])
         other = await root.user("other", allow("s3:*", Resource="arn:aws:s3:::box"))
         assert (await other.web.ask("GET", "/", QUERY)).status == 403
+        assert (await web.send(RawCall("GET", "/", QUERY))).status == 403
         bob = await root.user("bob", LISTEN, deny("s3:*", Resource="arn:aws:s3:::secret"))
         async with (
             listening(bob.web) as (of_bob, task),

@@ -1,4 +1,4 @@
-"""`mc admin trace` in process: entries, secrets, permissions and limits. `tests/clients/test_mc_trace.py` runs the real client."""
+"""`mc admin trace` in process: entries, secrets, permissions and limits. `tests/clients/test_mc_trace.py` runs `mc`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Watcher:
 
     def __init__(self):
         self.status, self.raw = 0, b""
-        self.is_gone = False
+        self.is_gone = self.is_dropped = False
         self.is_reading = asyncio.Event()
         self.is_reading.set()
 
@@ -58,13 +58,18 @@ class Watcher:
 async def watching(web, **query):
     watcher = Watcher()
     call = web.signed("GET", PATH, ({"s3": "true"} | query).items(), MC)
-    watcher.task = asyncio.create_task(web.send(call, send=watcher.keep))
-    try:
+
+    async def serve():
+        try:
+            await web.send(call, send=watcher.keep)
+        except StreamDropped:
+            watcher.is_dropped = True
+
+    async with asyncio.TaskGroup() as tasks:
+        watcher.task = tasks.create_task(serve())
         await until(lambda: watcher.raw)
         yield watcher
-    finally:
         watcher.task.cancel()
-        await asyncio.wait([watcher.task])
 
 
 def test_an_entry_describes_its_request(run):
@@ -223,8 +228,8 @@ def test_a_watcher_that_reads_nothing_does_not_delay_a_shutdown(run):
             watcher.is_reading.clear()
             await web.ask("HEAD", "/box")
             plain.drain()
-            with pytest.raises(StreamDropped):
-                await watcher.task
+            await watcher.task
+        assert watcher.is_dropped
 
     run(story)
 

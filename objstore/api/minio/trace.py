@@ -25,7 +25,7 @@ from objstore.s3.dates import iso_date
 from objstore.s3.reply import HeaderPairs
 from objstore.tasks import background, wait_for_event
 
-__all__ = ["ROUTES", "TraceRequest", "TraceStream"]
+__all__ = ["ROUTES", "TraceRequest", "TraceStream", "parse_threshold"]
 
 _POLL_S: Final = 0.1
 _KEEP_ALIVE_S: Final = 1.0
@@ -67,13 +67,13 @@ async def _authorize(request: AdminRequest) -> TraceRequest:
         has_s3=is_set("s3", "all"),
         has_others=is_set("internal", "all"),
         is_errors_only=is_set("err"),
-        seconds_min=_seconds(request.optional("threshold")),
+        seconds_min=parse_threshold(request.optional("threshold")),
     )
     return TraceRequest(selection, is_set(*_OTHER_TYPES))
 
 
-def _seconds(text: str) -> float:
-    """Parse a duration as Go writes it."""
+def parse_threshold(text: str) -> float:
+    """Return the seconds of a duration as Go writes it."""
     if re.fullmatch(rf"0|(?:{_DURATION_PART}){{0,6}}", text) is None:
         raise ValidationError("The threshold must be a duration such as 5ms.")
     return sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(_DURATION_PART, text))

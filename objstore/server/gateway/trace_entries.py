@@ -22,7 +22,7 @@ from objstore.s3.dates import iso_date
 from objstore.s3.hosts import read_host
 from objstore.server.gateway.audit_log import AuditFormat
 
-__all__ = ["TraceEntries"]
+__all__ = ["TraceEntries", "redacted_query"]
 
 _HIDDEN: Final = "*REDACTED*"
 _S3_TYPE, _INTERNAL_TYPE = 4, 8
@@ -101,7 +101,7 @@ class TraceEntries:
                     "proto": f"HTTP/{scope.get('http_version', '1.1')}",
                     "method": record.method,
                     "path": path,
-                    "rawquery": _query(scope["query_string"]),
+                    "rawquery": redacted_query(scope["query_string"]),
                     "headers": headers,
                     "client": _printable(record.source),
                 },
@@ -163,7 +163,7 @@ def _headers(pairs: Iterable[tuple[bytes, bytes]]) -> dict[str, list[str]]:
     return headers
 
 
-def _query(raw: bytes) -> str:
+def redacted_query(raw: bytes) -> str:
     shown = []
     for pair in raw.decode("latin-1").split("&")[:_ITEMS_MAX] if raw else ():
         name, equals, value = pair.partition("=")
