@@ -45,7 +45,6 @@ SERVICE_OPERATIONS: Final[tuple[Operation, ...]] = (
         parameters="max-buckets continuation-token prefix bucket-region",
         handler="list_buckets",
     ),
-    LISTEN_TO_ALL,
     row(
         "ListDirectoryBuckets",
         "GET /?{max-directory-buckets}",
@@ -102,6 +101,7 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
         handler="merge_versions",
     ),
     LISTEN,
+    LISTEN_TO_ALL,
     *MINIO_REPLICATION,
     *SNAPSHOT_OPERATIONS,
     # For `/B/K` as well; whatever the query says belongs to the request that will follow.

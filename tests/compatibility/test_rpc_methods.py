@@ -100,7 +100,14 @@ EVIDENCE = {
     "has_space": True,
     "is_open": True,
 }
+TRACED = {"has_s3": True, "has_others": False, "is_errors_only": False, "seconds_min": 0.5}
+TRACE_POLL = {"watcher": "w", "selection": TRACED, "bytes_max": 9, "is_last": False}
+TRACE_BATCH = {"entries": [[7, b"{}"]], "dropped": 1, "has_more": True, "missing": {"a:1": "t"}}
 ADDED = {
+    **dict.fromkeys(
+        ("owner.trace", "trace.poll", "worker.trace"),
+        (Method, [pack(TRACE_POLL)], [pack(TRACE_BATCH)]),
+    ),
     "node.minio_metrics": (Method, [b""], [pack([["s3_requests_total", "PutObject", 2]])]),
     "owner.rejected": (Method, [b""], [pack({"requests": [REJECTION], "silent": []})]),
     "cluster.health": (

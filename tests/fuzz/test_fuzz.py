@@ -23,9 +23,9 @@ PARSERS = (
     "ciphertext", "compressed_body", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
     "feed_token", "form", "forwarded", "headers",
     "iceberg", "iceberg_metadata", "import_settings", "import_source", "key_file", "ldap_filter", "lifecycle", "metadata",
-    "minio_body", "minio_config", "minio_trace",
+    "minio_body", "minio_config",
     "minio_encryption", "minio_policy", "minio_records", "minio_s2", "minio_system_files", "minio_target",
-    "minio_xlmeta", "notification", "object_lock", "outbound", "presigned", "ranges",
+    "minio_trace", "minio_xlmeta", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "setup", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = scaled(0.2, 2.0)

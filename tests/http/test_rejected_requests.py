@@ -30,7 +30,7 @@ def test_each_api_is_listed_without_secrets(tmp_path, monkeypatch):
             for call in (link, link, web.signed("GET", "/box/missing")):
                 await web.send(call)
             await query(web.as_user(USER, PASSWORD), "sts", Action="AssumeRoleWithCertificate")
-            await web.ask("GET", "/minio/admin/v3/trace", [("key", "HIDDEN")], MC)
+            await web.ask("GET", "/minio/admin/v3/log", [("key", "HIDDEN")], MC)
             malformed = [("authorization", "AWS4-HMAC-SHA256 Credential=HIDDEN/x")]
             await anonymous(web, "GET", "/box/k%3FX-Amz-Signature%3DHIDDEN", malformed)
             sse = "x-amz-server-side-encryption-customer-key"

@@ -80,7 +80,7 @@ def parse_threshold(text: str) -> float:
 
 
 class TraceStream:
-    """One watcher. Polling and sending are separate tasks, so a client that stops reading holds up neither a check nor a shutdown."""
+    """One watcher. Polling and sending are separate tasks, so a stalled client delays neither a check nor a shutdown."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """The entries of `mc admin trace`: audit records in MinIO's trace format.
 
-Only the values of the headers and query parameters listed here are shown, so that an unknown one cannot reveal a secret. Bodies are
-never recorded. `mc` prints all text as it is, so characters that are not printable are percent-encoded.
+Only the values of the headers and query parameters listed here are shown, so that an unknown one cannot reveal a secret.
+Bodies are never recorded. `mc` prints all text as it is, so characters that are not printable are percent-encoded.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ _HEADERS: Final = re.compile(
     | content-(disposition|encoding|language|length|range|type) | date | etag | expect | expires | host | if-.* | last-modified
     | origin | range | retry-after | transfer-encoding | user-agent | vary | via | x-forwarded-(for|host|port|proto) | x-real-ip
     | x-amzn-requestid | x-amz-(
-        acl | bucket-region | bypass-governance-retention | checksum-(algorithm|mode|type) | copy-source(-if-.*|-range|-version-id)?
+        acl | bucket-region | bypass-governance-retention | checksum-(algorithm|mode|type)
+        | copy-source(-if-.*|-range|-version-id)?
         | date | decoded-content-length | delete-marker | expiration | id-2 | (metadata|tagging)-directive | mp-parts-count
         | object-attributes | object-lock-.* | replication-status | request-id | sdk-checksum-algorithm
         | server-side-encryption(-aws-kms-key-id|-customer-algorithm)? | storage-class | tagging-count | trailer | version-id

@@ -5,7 +5,12 @@ from __future__ import annotations
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 from objstore.s3.operations import OPERATIONS
 
-WITHOUT_BUCKET = {"s3:listallmybuckets", "s3:createbucket", "s3:preflightrequest"}
+WITHOUT_BUCKET = {
+    "s3:listallmybuckets",
+    "s3:listennotification",
+    "s3:createbucket",
+    "s3:preflightrequest",
+}
 
 
 def test_every_operation_has_a_known_policy_action() -> None:

@@ -75,6 +75,7 @@ def test_only_what_needs_no_bucket_is_open_to_every_account() -> None:
     assert open_rows == {
         "ListBuckets",
         "ListDirectoryBuckets",
+        "ListenNotification",
         "CreateBucket",
         "WriteGetObjectResponse",
     }

@@ -111,11 +111,11 @@ def test_the_table_is_sound() -> None:
     require_sound_table()
 
 
-def test_all_operations_of_the_model_and_fifteen_more_have_a_row() -> None:
+def test_all_operations_of_the_model_and_sixteen_more_have_a_row() -> None:
     """119 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and other stores' APIs."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 134
-    assert scopes.count(Scope.SERVICE) == 3
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 135
+    assert scopes.count(Scope.SERVICE) == 3 + 1
     assert scopes.count(Scope.BUCKET) == 85 + 15
     assert scopes.count(Scope.OBJECT) == 31
 
