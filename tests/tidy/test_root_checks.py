@@ -10,6 +10,7 @@ USERS = {
         "admin/buckets.py",
         "api/accessible_buckets.py",
         "api/minio/store.py",
+        "service/listeners.py",
     },
 }
 """Attributes that are also true for narrower credentials, and the modules that evaluate the policies after reading them."""

@@ -14,6 +14,7 @@ _CONSTANT = re.compile(rf'\b(\w++)(?:\.|,\s+")((?:\w*_)?(?:{_WORDS})_(?:\w+_)?M?
 _WHOLE_SET = re.compile(r'timeouts(\.current"|,\s+"current"|\.current = )')
 NOT_FAILURE_DETECTION = {
     "etcd_process.STOP_TIMEOUT_S": "the wait between SIGTERM and SIGKILL",
+    "live_trace.LEASE_S": "how long requests are recorded after the last poll",
     "minio_metrics._TIMEOUT_S": "the deadline of one scrape",
     "rebalance._STALLED_S": "the pacing of a job",
     "targets._PROBE_S": "the deadline of one admin request",
