@@ -46,6 +46,8 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _CLOCK_SKEW_MS: Final = 60 * MS_PER_SECOND
 _RUNNING_PER_REQUESTER: Final = 16
+_SHOW_SNAPSHOTS: Final = ("s3:ListBucket", "s3:ListBucketSnapshots")
+"""The bucket listing also shows the size of the snapshots to a caller with `s3:ListBucket`."""
 
 
 class RestoreBucket(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -162,6 +164,10 @@ class RestoreWindowStatus(msgspec.Struct, frozen=True):
     """The earliest time to which the bucket can be restored."""
     versions: int
     bytes: int
+    has_snapshots: bool | None = None
+    """Whether snapshots also keep data of the bucket. Null if the caller may list neither its objects nor its snapshots."""
+    only_root_extends: bool = False
+    """Whether a quota applies, so that only root can set or extend the window."""
 
 
 class DeletedKeysRequest(RestoreBucket, frozen=True, forbid_unknown_fields=True):
@@ -424,7 +430,7 @@ class RestoreViews:
         self, principal: AdminPrincipal, request: RestoreBucket
     ) -> RestoreWindowStatus:
         bucket = await principal.bucket_for(self._registry, request.bucket, "GetBucketVersioning")
-        return await self._status(bucket, await self._windows.read(bucket), principal.now)
+        return await self._status(bucket, await self._windows.read(bucket), principal)
 
     async def _put_window(
         self, principal: AdminPrincipal, request: NewRestoreWindow
@@ -432,14 +438,16 @@ class RestoreViews:
         bucket = await principal.bucket_for(self._registry, request.bucket, "PutBucketVersioning")
         old = await self._windows.read(bucket)
         is_longer = request.seconds > (0 if old is None else old.seconds)
-        has_quota = bucket.quota is not None or self._quota_of(bucket.owner) is not None
-        if is_longer and has_quota and not principal.caller.identity.is_root:
+        if is_longer and self._has_quota(bucket) and not principal.caller.identity.is_root:
             message = "Quotas do not count the restore window, so only root can extend it here."
             raise ConsoleError(403, "AccessDenied", message)
         if old is not None and request.seconds < old.seconds:
             await self._require_no_restore(bucket)
         window = await self._windows.write(bucket, request.seconds)
-        return await self._status(bucket, window, principal.now)
+        return await self._status(bucket, window, principal)
+
+    def _has_quota(self, bucket: BucketRecord) -> bool:
+        return bucket.quota is not None or self._quota_of(bucket.owner) is not None
 
     async def _require_no_restore(self, bucket: BucketRecord) -> None:
         """A shorter window could make a running restore fail halfway, or delete what the restore has replaced."""
@@ -450,14 +458,17 @@ class RestoreViews:
                 raise ConsoleError(409, "OperationAborted", message)
 
     async def _status(
-        self, bucket: BucketRecord, window: RestoreWindow | None, now: Instant
+        self, bucket: BucketRecord, window: RestoreWindow | None, principal: AdminPrincipal
     ) -> RestoreWindowStatus:
-        earliest = None if window is None else window.earliest(now)
+        earliest = None if window is None else window.earliest(principal.now)
+        may_know = any(principal.may(one, bucket) for one in _SHOW_SNAPSHOTS)
         return RestoreWindowStatus(
             bucket.name,
             0 if window is None else window.seconds,
             None if earliest is None else date_text(earliest),
             *await self._windows.usage(bucket),
+            has_snapshots=bool(await self._snapshots.list(bucket)) if may_know else None,
+            only_root_extends=self._has_quota(bucket),
         )
 
 

@@ -15,7 +15,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from objstore.admin.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin
-from objstore.console.s3_route import SANDBOX, AsCaller, attachment, s3_scope, with_headers
+from objstore.console.s3_route import AS_STORED, SANDBOX, AsCaller, attachment, s3_scope, with_headers
 from objstore.console.session import Sessions
 
 __all__ = ["ViewRoute", "shown_type"]
@@ -99,6 +99,7 @@ class ViewRoute:
             raise ConsoleError(415, "NoPreview", "No preview is available for this content type.")
         shown = [
             SANDBOX,
+            AS_STORED,
             (b"Cache-Control", b"no-store"),
             (b"Content-Disposition", attachment(key, "inline")),
         ]

@@ -22,7 +22,7 @@ from objstore.console.session import Sessions
 from objstore.policy.caller import Caller
 from objstore.s3.reply import HeaderPairs
 
-__all__ = ["SANDBOX", "AsCaller", "S3Route", "attachment", "s3_scope", "with_headers"]
+__all__ = ["AS_STORED", "SANDBOX", "AsCaller", "S3Route", "attachment", "s3_scope", "with_headers"]
 
 AsCaller: TypeAlias = Callable[[Caller, Scope, Receive, Send], Awaitable[None]]
 """The S3 pipeline, for a caller that the console has authenticated."""
@@ -32,17 +32,23 @@ SANDBOX: Final = (
     b"default-src 'none'; style-src 'unsafe-inline'; img-src data:; media-src data:; sandbox; frame-ancestors 'self'",
 )
 """Sent with all stored content: it may render, but cannot run scripts or load anything."""
+AS_STORED: Final = (b"Content-Encoding", b"identity")
+"""Replaces the object's own encoding, which a browser would decode."""
 _NOT_FORWARDED: Final = frozenset(
     {
         *(b"authorization", b"cookie", b"host", b"origin", b"x-objstore-console"),
         *(b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"),
+        *(b"accept-encoding", b"cache-control", b"pragma"),
     }
 )
-"""Request headers that S3 would misinterpret or must not see."""
+"""Request headers that S3 would misinterpret or must not see.
+
+A browser adds `Cache-Control` to a conditional request, and to all while its cache is disabled. S3 would store it with the object.
+"""
 _OBJECT: Final = b"object="
 _READS: Final = frozenset({"GET", "HEAD"})
 _REPLACED: Final = frozenset(
-    {b"cache-control", b"content-disposition", b"content-type", b"expires"}
+    {b"cache-control", b"content-disposition", b"content-encoding", b"content-type", b"expires"}
 )
 _PLAIN: Final = re.compile(r"[^ !#-\[\]-~]")
 _SLASH: Final = re.compile(r"[/\\]")
@@ -68,7 +74,7 @@ class S3Route:
         if request.method == "GET":
             headers.append((b"Cache-Control", b"no-store"))
             if key:
-                headers.append((b"Content-Disposition", attachment(key)))
+                headers += [(b"Content-Disposition", attachment(key)), AS_STORED]
         await self._s3(signed_in.caller, forwarded, receive, with_headers(send, headers))
 
 

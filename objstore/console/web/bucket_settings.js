@@ -3,6 +3,7 @@
 import { compactJson } from "./json_text.js";
 import { RequestError, send } from "./request.js";
 import { address, XML_SPACE } from "./s3.js";
+import { session } from "./state/session.js";
 
 /** @typedef {{Version?: string, Id?: string, Statement: Statement[]}} Policy */
 /** @typedef {Record<string, any> & {Sid?: string, Effect: string}} Statement */
@@ -12,6 +13,15 @@ import { address, XML_SPACE } from "./s3.js";
 const POLICY_BYTES_MAX = 20 * 1024;
 /** Any other error, such as a proxy's 404, says nothing about the setting. */
 const NOT_CONFIGURED = ["NoSuchCORSConfiguration", "NoSuchPublicAccessBlockConfiguration"];
+/** @type {Record<string, string>} */
+const NEEDS = { cors: "s3:GetBucketCORS", quota: "objstore:GetBucketQuota", publicAccessBlock: "s3:GetBucketPublicAccessBlock" };
+
+/**
+ * Return the server's settings for buckets without their own configuration. An older node does not report them.
+ *
+ * @returns {{version?: string, default_cors_origins?: string[], has_auto_encryption?: boolean}}
+ */
+export const serverDefaults = () => session.get()?.server ?? {};
 
 /**
  * @param {string} bucket
@@ -28,7 +38,7 @@ const place = (bucket, name) => address(bucket, "", { [name]: "" });
  */
 async function read(bucket, name, signal) {
   try {
-    return await send({ method: "GET", path: place(bucket, name), signal });
+    return await send({ method: "GET", path: place(bucket, name), needs: NEEDS[name], signal });
   } catch (error) {
     if (error instanceof RequestError && NOT_CONFIGURED.includes(error.code)) return undefined;
     throw error;

@@ -51,7 +51,7 @@ export const resync = (bucket, destination) => call("POST", `buckets/${bucket}/r
 /** @type {(request: Api.NewRestore) => Promise<Api.Restore>} */
 export const startRestore = (body) => call("POST", "restores", { body });
 
-/** @type {(restore: Api.Restore, signal: AbortSignal) => Promise<Api.Restore>} */
+/** @type {(restore: Api.Restore, signal?: AbortSignal) => Promise<Api.Restore>} */
 export const readRestore = ({ id, bucket }, signal) => call("GET", `restores/${id}`, { query: { bucket }, signal });
 
 /** @type {(restore: Api.Restore) => Promise<Api.Restore>} */
@@ -60,7 +60,10 @@ export const cancelRestore = ({ id, bucket }) => call("DELETE", `restores/${id}`
 /** @type {(bucket: string, signal: AbortSignal) => Promise<Api.Restores>} */
 export const listRestores = (bucket, signal) => call("GET", "restores", { query: { bucket }, signal });
 
-/** @type {(bucket: string, signal: AbortSignal) => Promise<Api.RestoreWindowStatus>} */
+/** @type {(query: {bucket: string, prefix: string, after?: string}, signal?: AbortSignal) => Promise<Api.DeletedKeys>} */
+export const listDeletedKeys = (query, signal) => call("GET", "deleted-keys", { query, signal });
+
+/** @type {(bucket: string, signal?: AbortSignal) => Promise<Api.RestoreWindowStatus>} */
 export const readWindow = (bucket, signal) => call("GET", "restore-window", { query: { bucket }, signal });
 
 /** @type {(bucket: string, seconds: number) => Promise<Api.RestoreWindowStatus>} */

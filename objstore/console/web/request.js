@@ -51,6 +51,7 @@ export const withNeeds = (error, needs = "") => Object.assign(error, { needs });
  * @property {Record<string, string>} [headers]
  * @property {Blob | string | null} [body]
  * @property {string} [needs] the permissions to name if the request is denied
+ * @property {boolean} [isBinary] the low byte of each character of `responseText` is then one byte of the response
  * @property {AbortSignal} [signal]
  * @property {(sent: number) => void} [onProgress] called with the bytes of the body that are on their way
  */
@@ -72,13 +73,14 @@ export const onSessionEnd = (listener) => void endListeners.add(listener);
  * @param {Asked} asked
  * @returns {Promise<XMLHttpRequest>}
  */
-export function send({ method, path, headers = {}, body = null, needs, signal, onProgress }) {
+export function send({ method, path, headers = {}, body = null, needs, isBinary, signal, onProgress }) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
     const stop = () => request.abort();
     request.open(method, path);
     request.setRequestHeader("X-Objstore-Console", "1");
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+    if (isBinary) request.overrideMimeType("text/plain; charset=x-user-defined");
     if (onProgress) request.upload.onprogress = (event) => onProgress(event.loaded);
     // Copy and Complete may find out late that they fail, behind a status of 200 (S3 has it so).
     const isGood = () => request.status < 400 && xmlRoot(request)?.localName !== "Error";

@@ -17,6 +17,7 @@ export const BYPASS_HEADERS = { "x-amz-bypass-governance-retention": "true" };
  * @property {string} [version]
  * @property {boolean} [isLatest]
  * @property {boolean} [isMarker]
+ * @property {boolean} [isLost] set on a delete marker whose key has no version left
  */
 
 // Characters that no XML may have, not even as a reference.
@@ -198,7 +199,8 @@ async function deleteTogether(bucket, targets, extraHeaders) {
  */
 export async function head(request) {
   try {
-    return await send({ ...request, method: "HEAD" });
+    // The response has the object's own Cache-Control, which would let a browser answer from its cache.
+    return await send({ ...request, method: "HEAD", headers: { ...request.headers, "Cache-Control": "no-cache" } });
   } catch (error) {
     if (!(error instanceof RequestError) || !/^Status(400|5..)$/.test(error.code)) throw error;
     const cause = await send({ ...request, method: "GET", headers: { Range: "bytes=0-0" } }).catch((found) => found);
@@ -232,7 +234,8 @@ export async function headObject(bucket, key, version, signal) {
  * @returns {Promise<"Off" | "Enabled" | "Suspended">}
  */
 export async function readVersioning(bucket, signal) {
-  const xml = xmlOf(await send({ method: "GET", path: address(bucket, "", { versioning: "" }), signal }));
+  const path = address(bucket, "", { versioning: "" });
+  const xml = xmlOf(await send({ method: "GET", path, needs: "s3:GetBucketVersioning", signal }));
   return /** @type {"Enabled" | "Suspended"} */ (text(xml, "Status")) || "Off";
 }
 
@@ -286,12 +289,12 @@ export async function readGrants(bucket, key, version) {
 }
 
 /**
- * Store an empty object whose name ends in a slash: what clients show as a folder.
+ * Store an empty object whose name ends in a slash: what clients show as a folder. A browser would add a content type to any body.
  *
  * @param {string} bucket
  * @param {string} key
  */
-export const createFolder = (bucket, key) => send({ method: "PUT", path: address(bucket, key), body: "" });
+export const createFolder = (bucket, key) => send({ method: "PUT", path: address(bucket, key) });
 
 /**
  * @param {string} bucket
@@ -302,9 +305,10 @@ export const createFolder = (bucket, key) => send({ method: "PUT", path: address
 export async function listUploads(bucket, prefix = "", signal) {
   /** @type {OpenUpload[]} */
   const uploads = [];
+  const needs = "s3:ListBucketMultipartUploads";
   for (let after = {}; ;) {
     const query = { uploads: "", "encoding-type": "url", prefix, ...after };
-    const xml = xmlOf(await send({ method: "GET", path: address(bucket, "", query), signal }));
+    const xml = xmlOf(await send({ method: "GET", path: address(bucket, "", query), needs, signal }));
     for (const node of all(xml, "Upload")) {
       const key = decodeURIComponent(text(node, "Key"));
       uploads.push({ key, id: text(node, "UploadId"), begun: new Date(text(node, "Initiated")) });

@@ -91,7 +91,7 @@ def mount_console(
         revoked=RevokedSessions(parts.control, parts.trusted_time),
         identities=gateway.identities,
         clock=parts.clock,
-        server=partial(_about, settings, is_cluster=_has_nodes(store_operations)),
+        server=partial(_about, parts, is_cluster=_has_nodes(store_operations)),
         sleep=sleep,
         openid=OpenId(
             gateway.directory,
@@ -254,12 +254,15 @@ def _reached_s3_address(settings: Settings, scope: Scope) -> str:
     return _s3_address(settings, scope)
 
 
-def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, Any]:
+def _about(parts: GatewayParts, scope: Scope, *, is_cluster: bool) -> dict[str, Any]:
+    settings = parts.settings
     return {
         "version": __version__,
         "region": settings.s3.region,
         "s3_url": _s3_address(settings, scope),
         "website_domains": settings.listen.website_domains,
+        "default_cors_origins": settings.s3.default_cors_origins,
+        "has_auto_encryption": parts.has_auto_encryption(),
         "is_tls": settings.listen.tls_cert is not None,
         "is_dev": settings.dev,
         "operations": _BUILT,

@@ -7,11 +7,11 @@ import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Name } from "../parts/name.js";
-import { showCurrent } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 import { PolicyEditor, sentence, Sentences } from "./policy_text.js";
 import { Unsupported } from "./policy_warnings.js";
 
@@ -62,8 +62,8 @@ async function makePublic(bucket) {
   else say(t(reads.some((grant) => !grant.is_limited) ? "public.made" : "public.made-limited"));
 }
 
-/** @param {{bucket: string}} props */
-export function Access({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Access({ bucket, can }) {
   const loaded = useLoaded((signal) => readBucketAccess(bucket, signal), [bucket]);
   const restrict = () => makePrivate(bucket, loaded.reload).catch(sayError).then(loaded.reload);
   const publish = () =>
@@ -83,16 +83,22 @@ export function Access({ bucket }) {
         h(Unsupported, { parts: unsupported }),
       ),
     );
-  return showCurrent(loaded, (access) => [
+  return showSetting(loaded, (access) => [
     h(Summary, { access }),
     access.policy && h(Sentences, { policy: JSON.parse(access.policy) }),
     h(Unsupported, { parts: access.unsupported }),
     h(
       "div",
       { class: "actions" },
-      !isPrivate(access) && h(Button, { onClick: () => void restrict() }, t("private.make")),
-      !access.grants.length && h(Button, { onClick: publish }, `${t("public.make")}…`),
-      h(Button, { icon: "policy", onClick: () => edit(access) }, t("policy.edit")),
+      ifAllowed(
+        can,
+        ["s3:PutBucketPolicy"],
+        [
+          !isPrivate(access) && h(Button, { onClick: () => void restrict() }, t("private.make")),
+          !access.grants.length && h(Button, { onClick: publish }, `${t("public.make")}…`),
+          h(Button, { icon: "policy", onClick: () => edit(access) }, t("policy.edit")),
+        ],
+      ),
     ),
   ]);
 }

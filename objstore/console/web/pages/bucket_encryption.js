@@ -1,17 +1,18 @@
 // The default encryption of a bucket.
 
+import { serverDefaults } from "../bucket_settings.js";
 import { childOf, node, readDocument, textOf, withChild, writeDocument } from "../documents.js";
 import { quoted } from "../format.js";
 import { readMasterKeys } from "../master_keys.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
-import { showCurrent } from "../parts/page.js";
 import { h, useState } from "../preact.js";
 import { address } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 
 /** @typedef {import("../documents.js").Node} Node */
 
@@ -50,18 +51,20 @@ function writeDefault(bucket, rule, algorithm, key) {
   return writeDocument(subresource(bucket), root, { needs: "s3:PutEncryptionConfiguration" });
 }
 
-/** @param {{bucket: string}} props */
-export function BucketEncryption({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function BucketEncryption({ bucket, can }) {
   const loaded = useLoaded((signal) => readRule(bucket, signal), [bucket]);
-  return showCurrent(loaded, (rule) => {
+  return showSetting(loaded, (rule) => {
     const [algorithm, key] = [textOf(rule, DEFAULT, "SSEAlgorithm"), textOf(rule, DEFAULT, "KMSMasterKeyID")];
     const kms = key ? t("encryption.key", { name: quoted(key) }) : t("encryption.default-key", { kind: "SSE-KMS" });
-    const text = !algorithm ? t("encryption.none") : algorithm === SSE_S3 ? t("encryption.default-key", { kind: "SSE-S3" }) : kms;
+    const { has_auto_encryption: isAutomatic } = serverDefaults();
+    const none = t(isAutomatic === undefined ? "encryption.none" : isAutomatic ? "encryption.automatic" : "encryption.off");
+    const text = !algorithm ? none : algorithm === SSE_S3 ? t("encryption.default-key", { kind: "SSE-S3" }) : kms;
     const edit = () => openDialog((close) => h(Editor, { bucket, rule, reload: loaded.reload, close }));
     return [
       h("p", { class: "name" }, text),
       blocksCustomerKeys(rule) && h("p", null, t("encryption.blocks-sse-c")),
-      h(Button, { onClick: edit }, t("encryption.change")),
+      ifAllowed(can, ["s3:PutEncryptionConfiguration"], h(Button, { onClick: edit }, t("encryption.change"))),
     ];
   });
 }

@@ -8,23 +8,25 @@ import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { t } from "../texts.js";
+import { ifAllowed } from "./allowed.js";
 import { ComplianceConsent, ModeChoice } from "./retention.js";
 
 /** @typedef {import("../object_lock.js").DefaultRetention} DefaultRetention */
 
 const COUNT_MAX = { Days: 36_500, Years: 100 };
+const TO_CHANGE = ["s3:PutBucketObjectLockConfiguration"];
 
 /**
- * @param {{bucket: string, lock: DefaultRetention | null, versioning?: string, reload: () => Promise<void>}} props
- *   `versioning` is undefined if it cannot be read
+ * @param {import("./allowed.js").SectionProps & {lock: DefaultRetention | null, versioning?: string,
+ *   reload: () => Promise<void>}} props `versioning` is undefined if it cannot be read
  */
-export function BucketLock({ bucket, lock, versioning = "Enabled", reload }) {
+export function BucketLock({ bucket, can, lock, versioning = "Enabled", reload }) {
   if (!lock) {
     const enable = () => openDialog((close) => h(Enable, { bucket, reload, close }));
     return [
       h("p", null, t("lock.off")),
       versioning === "Enabled"
-        ? h(Button, { onClick: enable }, `${t("lock.enable")}…`)
+        ? ifAllowed(can, TO_CHANGE, h(Button, { onClick: enable }, `${t("lock.enable")}…`))
         : h("p", { class: "quiet" }, t("lock.needs-versioning")),
     ];
   }
@@ -33,7 +35,7 @@ export function BucketLock({ bucket, lock, versioning = "Enabled", reload }) {
   const edit = () => openDialog((close) => h(DefaultForm, { bucket, lock, reload, close }));
   return [
     h("p", null, mode ? t("lock.default", { period, mode: t(`mode.${mode}`) }) : t("lock.no-default")),
-    h(Button, { onClick: edit }, t("lock.default.change")),
+    ifAllowed(can, TO_CHANGE, h(Button, { onClick: edit }, t("lock.default.change"))),
   ];
 }
 

@@ -5,7 +5,6 @@ import { formatBytes, formatDuration, formatFullTime, formatNumber } from "../fo
 import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
-import { showCurrent, showLoaded } from "../parts/page.js";
 import { Item, ItemList, Properties } from "../parts/settings.js";
 import { KeyTable } from "../parts/table.js";
 import { h, useEffect, useRef, useState } from "../preact.js";
@@ -13,6 +12,7 @@ import { isDenial } from "../request.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t, textOr, timeFormat } from "../texts.js";
+import { ifAllowed, showSetting, showStatus } from "./allowed.js";
 import { Period } from "./period.js";
 
 const ROWS_MAX = 200;
@@ -90,12 +90,13 @@ export function LiveChanges({ bucket }) {
   ];
 }
 
-/** @param {{bucket: string}} props */
-export function FeedRetention({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function FeedRetention({ bucket, can }) {
   const loaded = useLoaded((signal) => readFeed(bucket, signal), [bucket]);
-  return showCurrent(loaded, ({ enabled, expires, retention_seconds: seconds, size_bytes: bytes }) =>
+  return showSetting(loaded, ({ enabled, expires, retention_seconds: seconds, size_bytes: bytes }) =>
     h(Period, {
       kind: "feed-retention",
+      can,
       seconds: enabled && !expires ? (seconds ?? 0) : 0,
       rows: [
         [t("feed.expires"), enabled && expires ? formatFullTime(new Date(expires)) : ""],
@@ -114,7 +115,7 @@ export function FeedRetention({ bucket }) {
 export function Deliveries({ bucket }) {
   const loaded = useLoaded((signal) => readFeed(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
-  return showLoaded(loaded, ({ consumers }) => {
+  return showStatus(loaded, ({ consumers }) => {
     const items = consumers
       .filter(({ name }) => name.startsWith("notify:"))
       .map(({ name, ...backlog }) => h(Backlog, { ...backlog, name: name.slice("notify:".length), key: name }));

@@ -4,16 +4,25 @@ import { readConfiguration, writeConfiguration } from "../configurations.js";
 import { quoted } from "../format.js";
 import { Button } from "../parts/button.js";
 import { openDocumentForm } from "../parts/document_form.js";
-import { showCurrent } from "../parts/page.js";
 import { confirm, enabledState, Item, ItemList, Properties } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 
 /** @typedef {import("../documents.js").Node} Node */
 /** @typedef {import("../parts/document_form.js").FormField} FormField */
 /** @typedef {(children: Node[]) => Promise<void>} Save */
+/** @typedef {import("../permissions.js").Can} Can */
+
+export const TO_CHANGE = {
+  website: "s3:PutBucketWebsite",
+  logging: "s3:PutBucketLogging",
+  inventory: "s3:PutInventoryConfiguration",
+  notification: "s3:PutBucketNotification",
+  replication: "s3:PutReplicationConfiguration",
+};
 
 /**
  * @param {Promise<unknown>} writing
@@ -27,7 +36,7 @@ export const saved = (writing, reload) => writing.finally(reload).then(() => voi
  */
 export function Configuration({ bucket, kind, draw }) {
   const loaded = useLoaded((signal) => readConfiguration(bucket, kind, signal), [bucket, kind]);
-  return showCurrent(loaded, (root) => draw(root, (next) => saved(writeConfiguration(bucket, kind, root, next), loaded.reload)));
+  return showSetting(loaded, (root) => draw(root, (next) => saved(writeConfiguration(bucket, kind, root, next), loaded.reload)));
 }
 
 /**
@@ -47,13 +56,15 @@ const rowsOf = (root, fields) =>
 /**
  * A configuration that is either on or off.
  *
- * @param {{kind: "website" | "logging", root: Node, template: Node, fields: FormField[], save: Save, more?: string[][]}} props
+ * @param {{kind: "website" | "logging", root: Node, template: Node, fields: FormField[], save: Save, more?: string[][],
+ *   can: Can}} props
  */
-export function Toggled({ kind, root, template, fields, save, more = [] }) {
+export function Toggled({ kind, root, template, fields, save, more = [], can }) {
   const isNew = !root.children.length;
   const form = { title: t(kind), about: t(`setting.${kind}.about`), root: isNew ? template : root, isNew, fields };
   const edit = () => openDocumentForm({ ...form, save: ({ children }) => save(children) });
   const title = t(`setting.${kind}.disable`);
+  const mayDisable = can(kind === "website" ? "s3:DeleteBucketWebsite" : TO_CHANGE[kind]);
   const disable = () =>
     confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save([]) });
   return [
@@ -61,8 +72,8 @@ export function Toggled({ kind, root, template, fields, save, more = [] }) {
     h(
       "div",
       { class: "actions" },
-      h(Button, { onClick: edit }, t(isNew ? `setting.${kind}.enable` : `setting.${kind}.edit`)),
-      !isNew && h(Button, { onClick: disable }, `${title}…`),
+      ifAllowed(can, [TO_CHANGE[kind]], h(Button, { onClick: edit }, t(`setting.${kind}.${isNew ? "enable" : "edit"}`))),
+      !isNew && mayDisable && h(Button, { onClick: disable }, `${title}…`),
     ),
   ];
 }
@@ -72,6 +83,7 @@ export function Toggled({ kind, root, template, fields, save, more = [] }) {
  *
  * @param {object} props
  * @param {"inventory" | "notification" | "replication"} props.kind
+ * @param {Can} props.can
  * @param {Node[]} props.rules
  * @param {Node | undefined} props.template undefined if no rule can be created
  * @param {FormField} props.name
@@ -82,7 +94,8 @@ export function Toggled({ kind, root, template, fields, save, more = [] }) {
  * @param {(rule: Node) => import("../parts/menu.js").Action | false} [props.action] one more menu item
  * @param {(old: Node | undefined, next: Node | undefined) => Promise<void>} props.replace
  */
-export function Rules({ kind, rules, template, name, isNameFixed, status, fields, more, action, replace }) {
+export function Rules({ kind, can, rules, template, name, isNameFixed, status, fields, more, action, replace }) {
+  const mayChange = can(TO_CHANGE[kind]);
   const open = (/** @type {Node} */ root, /** @type {boolean} */ isNew) =>
     openDocumentForm({
       title: t(isNew ? `setting.${kind}.create` : "rule.edit"),
@@ -103,16 +116,16 @@ export function Rules({ kind, rules, template, name, isNameFixed, status, fields
         name: shown,
         state: status && enabledState(status.get(rule) === "Enabled"),
         actions: [
-          { text: t("rule.edit"), icon: "settings", run: () => open(rule, false) },
-          action?.(rule),
-          { text: t("rule.delete"), icon: "trash", isDanger: true, run: remove },
+          mayChange && { text: t("rule.edit"), icon: "settings", run: () => open(rule, false) },
+          mayChange && action?.(rule),
+          mayChange && { text: t("rule.delete"), icon: "trash", isDanger: true, run: remove },
         ],
       },
       h(Properties, { rows: [...rowsOf(rule, fields(rule)), ...(more?.(rule) ?? [])] }),
     );
   });
   const create = template && h(Button, { icon: "plus", onClick: () => open(template, true) }, t(`setting.${kind}.create`));
-  return h(ItemList, { items, none: t(`setting.${kind}.none`) }, create);
+  return h(ItemList, { items, none: t(`setting.${kind}.none`) }, ifAllowed(can, [TO_CHANGE[kind]], create));
 }
 
 /**

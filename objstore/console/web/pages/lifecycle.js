@@ -5,12 +5,12 @@ import { formatBytes, formatDeadline, quoted } from "../format.js";
 import { actionsOf, filterOf, isEnabled, kindOf, readLifecycle, timeOf, writeLifecycle } from "../lifecycle.js";
 import { Button } from "../parts/button.js";
 import { openDialog } from "../parts/dialog.js";
-import { showCurrent } from "../parts/page.js";
 import { confirm, enabledState, Item, ItemList, reportFailure } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 import { openDryRun } from "./lifecycle_dry_run.js";
 import { RuleEditor } from "./lifecycle_editor.js";
 
@@ -22,28 +22,31 @@ import { RuleEditor } from "./lifecycle_editor.js";
  * @property {(rules: Node[]) => Promise<void>} save
  */
 
-/** @param {{bucket: string}} props */
-export function Lifecycle({ bucket }) {
+const TO_CHANGE = "s3:PutLifecycleConfiguration";
+
+/** @param {import("./allowed.js").SectionProps} props */
+export function Lifecycle({ bucket, can }) {
   const loaded = useLoaded((signal) => readLifecycle(bucket, signal), [bucket]);
-  return showCurrent(loaded, (configuration) => {
+  return showSetting(loaded, (configuration) => {
     const { rules } = configuration;
     const save = async (/** @type {Node[]} */ next) => {
       await writeLifecycle(bucket, configuration, next).finally(loaded.reload);
       say(t("lifecycle.saved"));
     };
     const store = { bucket, configuration, save };
+    const mayList = can("s3:ListBucket") || can("s3:ListBucketVersions");
     const create = () => openDialog((close) => h(RuleEditor, { store, close }));
     return h(
       ItemList,
-      { items: rules.map((rule) => h(Rule, { store, rule, key: textOf(rule, "ID") })), none: t("lifecycle.none") },
-      h(Button, { icon: "plus", onClick: create }, t("rule.create")),
-      rules.some(isEnabled) && h(Button, { onClick: () => openDryRun(store) }, t("dry-run")),
+      { items: rules.map((rule) => h(Rule, { store, rule, can, key: textOf(rule, "ID") })), none: t("lifecycle.none") },
+      ifAllowed(can, [TO_CHANGE], h(Button, { icon: "plus", onClick: create }, t("rule.create"))),
+      rules.some(isEnabled) && mayList && h(Button, { onClick: () => openDryRun(store) }, t("dry-run")),
     );
   });
 }
 
-/** @param {{store: Store, rule: Node}} props */
-function Rule({ store, rule }) {
+/** @param {{store: Store, rule: Node, can: import("../permissions.js").Can}} props */
+function Rule({ store, rule, can }) {
   const { rules } = store.configuration;
   const name = textOf(rule, "ID");
   const isOn = isEnabled(rule);
@@ -52,19 +55,17 @@ function Rule({ store, rule }) {
   const run = () => store.save(rules.filter((one) => one !== rule));
   const title = t("rule.delete.title", { name: quoted(name) });
   const remove = () => confirm({ title, about: t("rule.delete.about"), action: t("delete"), run });
+  /** @type {import("../parts/menu.js").Action[]} */
+  const actions = [
+    { text: t("rule.edit"), icon: "settings", run: () => openDialog((close) => h(RuleEditor, { store, rule, close })) },
+    isOn
+      ? { text: t("rule.disable"), icon: "pause", run: disable }
+      : { text: t("rule.enable"), icon: "play", run: () => openDryRun(store, toggled) },
+    { text: t("rule.delete"), icon: "trash", isDanger: true, run: remove },
+  ];
   return h(
     Item,
-    {
-      name,
-      state: enabledState(isOn),
-      actions: [
-        { text: t("rule.edit"), icon: "settings", run: () => openDialog((close) => h(RuleEditor, { store, rule, close })) },
-        isOn
-          ? { text: t("rule.disable"), icon: "pause", run: disable }
-          : { text: t("rule.enable"), icon: "play", run: () => openDryRun(store, toggled) },
-        { text: t("rule.delete"), icon: "trash", isDanger: true, run: remove },
-      ],
-    },
+    { name, state: enabledState(isOn), actions: can(TO_CHANGE) ? actions : [] },
     h("p", { class: "quiet" }, filterText(rule)),
     actionsOf(rule).map((action) => h("p", null, actionText(action))),
   );

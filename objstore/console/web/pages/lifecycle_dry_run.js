@@ -11,6 +11,7 @@ import { h, useState } from "../preact.js";
 import { RequestError } from "../request.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { isFinal, Kept, useRecovery } from "./recovery.js";
 
 /** @typedef {import("../documents.js").Node} Node */
 /** @typedef {import("./lifecycle.js").Store} Store */
@@ -67,6 +68,9 @@ function DryRunDialog({ store, rules, saved, close }) {
   const later = useDryRun(store, rules, isFuture ? date : null);
   const rows = useLoaded((signal) => listBuckets({ prefix: bucket, limit: 1 }, signal), []).data?.buckets;
   const versions = rows?.find(({ name }) => name === bucket)?.versions ?? 0;
+  const recovery = useRecovery(bucket);
+  const shared = { versions, isPermanent: isFinal(recovery) };
+  const deletes = [now, later].some(({ totals }) => totals?.results.some(({ action }) => PERMANENT.includes(action)));
   const isInvalid = now.error instanceof RequestError && now.error.status === 400 && now.error.code !== "EntityTooLarge";
   const isComplete = now.totals?.next === null;
   const run = async () => {
@@ -88,7 +92,7 @@ function DryRunDialog({ store, rules, saved, close }) {
       "section",
       { class: "dry-run" },
       h("h3", null, t(rules ? "dry-run.on-save" : "dry-run.now")),
-      h(Outcome, { ...now, versions }),
+      h(Outcome, { ...now, ...shared }),
     ),
     !isInvalid &&
       h(
@@ -96,13 +100,14 @@ function DryRunDialog({ store, rules, saved, close }) {
         { class: "dry-run" },
         h("h3", null, t("dry-run.later")),
         h(Field, { label: t("field.Date"), type: "date", value: date, onInput: setDate, problem }),
-        isFuture && h(Outcome, { ...later, versions }),
+        isFuture && h(Outcome, { ...later, ...shared }),
       ),
+    deletes && h(Kept, { recovery: recovery && { ...recovery, mayRestore: undefined } }),
   );
 }
 
-/** @param {ReturnType<typeof useDryRun> & {versions: number}} props `versions` is the size of the bucket, if known */
-function Outcome({ totals, error, reload, versions }) {
+/** @param {ReturnType<typeof useDryRun> & {versions: number, isPermanent: boolean}} props `versions` is the bucket's size */
+function Outcome({ totals, error, reload, versions, isPermanent }) {
   if (error) return h(Failure, { error, retry: () => void reload() });
   const { results = [], scanned = 0, includes_uploads: hasUploads = true } = totals ?? {};
   const isComplete = totals?.next === null;
@@ -111,14 +116,16 @@ function Outcome({ totals, error, reload, versions }) {
       h(Progress, { label: t("dry-run"), done: scanned, all: Math.max(versions, scanned + 1) }),
       h("p", { class: "quiet", "aria-busy": true }, t("dry-run.progress", { count: scanned })),
     ],
-    results.length > 0 && h("ul", { class: "lines rules" }, results.map((effect) => h(EffectRow, effect))),
+    results.length > 0 && h("ul", { class: "lines rules" }, results.map((effect) => h(EffectRow, { ...effect, isPermanent }))),
     isComplete && !results.length && h("p", { class: "note" }, t("dry-run.nothing")),
     !hasUploads && h("p", { class: "quiet" }, t("dry-run.no-uploads")),
   ];
 }
 
-/** @param {Api.LifecycleResult} props */
-function EffectRow({ rule_id: rule, action, storage_class: storageClass, count, bytes, samples }) {
+/** @param {Api.LifecycleResult & {isPermanent: boolean}} props */
+function EffectRow({ rule_id: rule, action, storage_class: storageClass, count, bytes, samples, isPermanent }) {
+  const isKept = !isPermanent && (action === "delete_current" || action === "delete_noncurrent");
+  const effect = t(isKept ? `effect.${action}.kept` : `effect.${action}`, { count, name: storageClass });
   const names = [...new Set(samples.map(({ key }) => key))].map(quoted).join(", ");
   return h(
     "li",
@@ -126,7 +133,7 @@ function EffectRow({ rule_id: rule, action, storage_class: storageClass, count, 
     h(
       "div",
       null,
-      h("strong", { class: PERMANENT.includes(action) ? "bad" : "" }, t(`effect.${action}`, { count, name: storageClass })),
+      h("strong", { class: PERMANENT.includes(action) ? "bad" : "" }, effect),
       bytes > 0 && h("span", { title: formatNumber(bytes) }, formatBytes(bytes)),
       h("p", { class: "quiet" }, t("effect.examples", { rule: quoted(rule), names })),
     ),

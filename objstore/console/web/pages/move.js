@@ -8,12 +8,14 @@ import { readLock } from "../object_lock.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
+import { useAllowed } from "../permissions.js";
 import { h, useState } from "../preact.js";
 import { isDenial } from "../request.js";
 import { BATCH_KEYS, deleteObjects, versioningOf } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { inTurn } from "../transfers/slots.js";
+import { isFinal, useRecovery } from "./recovery.js";
 
 /** @typedef {import("../deletion.js").Selection} Selection */
 
@@ -97,9 +99,10 @@ async function carry(bucket, selection, { bucket: target, place, isMove, onProgr
 function Effects({ bucket, target }) {
   const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
   const lock = useLoaded((signal) => readLock(bucket, signal), [bucket]).data;
+  const recovery = useRecovery(bucket);
   return [
     h("p", { class: "quiet" }, t(target === bucket ? "move.keeps" : "move.keeps.no-acl")),
-    versioning === "Suspended" && h("p", { class: "note" }, t("move.suspended")),
+    versioning === "Suspended" && h("p", { class: "note" }, t(isFinal(recovery) ? "move.suspended" : "move.suspended.kept")),
     lock && h("p", { class: "note" }, t("move.locked")),
   ];
 }
@@ -117,6 +120,8 @@ function MoveForm({ bucket, selection, folder, changed, close }) {
   const uri = quoted(s3Uri(target, isObject ? destination(all[0], selection, place) : place));
   const isWithin = target === bucket && selection.folders.some((prefix) => place.startsWith(prefix));
   const isSame = target === bucket && all.every((key) => destination(key, selection, place) === key);
+  const scope = isObject ? { key: destination(all[0], selection, place) } : { prefix: place };
+  const mayWrite = useAllowed(target, scope, ["s3:PutObject"])("s3:PutObject");
   const run = async () => {
     try {
       say(await carry(bucket, selection, { bucket: target, place, isMove: way === "move", onProgress: setProgress }));
@@ -136,7 +141,7 @@ function MoveForm({ bucket, selection, folder, changed, close }) {
       action: t(way === "move" ? "move" : "copy"),
       close,
       run,
-      isReady: Boolean(target) && !isSame && !isWithin,
+      isReady: mayWrite && Boolean(target) && !isSame && !isWithin,
     },
     h("p", null, isAlone ? quoted(all[0]) : t("selected", { count: all.length })),
     h(Choice, { label: t("move.way"), value: way, options: ways, onChange: setWay }),
@@ -147,7 +152,7 @@ function MoveForm({ bucket, selection, folder, changed, close }) {
       onInput: setTyped,
       autofocus: true,
       hint: isAlone && !isObject ? t("move.contents", { name: quoted(all[0]), uri }) : t("move.result", { uri }),
-      problem: isWithin && !isSame ? t("move.within") : "",
+      problem: isWithin && !isSame ? t("move.within") : mayWrite ? "" : t("move.denied"),
     }),
     h(Effects, { bucket, target }),
     progress && h("p", { class: "quiet", role: "status" }, progress),

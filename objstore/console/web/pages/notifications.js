@@ -3,10 +3,10 @@
 import { listBucketTargets } from "../data_services.js";
 import { childOf, childrenOf, node, textOf, withPath } from "../documents.js";
 import { listAt, textAt } from "../parts/document_form.js";
-import { showLoaded } from "../parts/page.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { showStatus } from "./allowed.js";
 import { Configuration, Rules, withRule } from "./configuration.js";
 import { NoTargets } from "./targets.js";
 
@@ -35,8 +35,8 @@ function keyFilter(name) {
   };
 }
 
-/** @param {{bucket: string}} props */
-export function Notifications({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Notifications({ bucket, can }) {
   const loaded = useLoaded((signal) => listBucketTargets(bucket, "notification-targets", signal), [bucket]);
   const targets = loaded.data ?? [];
   /** @type {(rule: Node) => FormField[]} */
@@ -63,13 +63,14 @@ export function Notifications({ bucket }) {
     draw: (root, save) => [
       h(Rules, {
         kind: "notification",
+        can,
         rules: root.children.filter(({ name }) => name in ARN_ELEMENTS),
         template,
         name: { label: t("rule.name"), ...textAt("Id") },
         fields,
         replace: (old, next) => save(withRule(root, old, next)),
       }),
-      !template && showLoaded(loaded, () => h(NoTargets, null)),
+      !template && can("s3:PutBucketNotification") && showStatus(loaded, () => h(NoTargets, null)),
     ],
   });
 }

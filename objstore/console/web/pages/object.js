@@ -7,13 +7,13 @@ import { copy } from "../parts/clipboard.js";
 import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Heading, showCurrent, showLoaded } from "../parts/page.js";
+import { useAllowed } from "../permissions.js";
 import { h } from "../preact.js";
 import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
 import { address, headObject, needsCustomerKey, readTags } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { may, session } from "../state/session.js";
-import { useRights } from "../state/rights.js";
 import { t, textOr } from "../texts.js";
 import { openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
@@ -42,6 +42,11 @@ const IDS = /** @type {const} */ ([
   ["etag", "fact.etag"],
 ]);
 
+const ACTIONS = [
+  ...["s3:PutObject", "s3:DeleteObject", "s3:GetObjectVersion", "s3:DeleteObjectVersion", "s3:PutObjectTagging"],
+  ...["s3:PutObjectVersionTagging", "s3:PutObjectRetention", "s3:PutObjectLegalHold", "s3:BypassGovernanceRetention"],
+];
+
 const SSE = "x-amz-server-side-encryption";
 const SSE_C = `${SSE}-customer-algorithm`;
 
@@ -58,7 +63,8 @@ export function Page({ place: { bucket, key, query } }) {
   const { version } = query;
   const folder = key.slice(0, key.length - baseName(key).length);
   const loaded = useLoaded((signal) => load(bucket, key, version, signal), [bucket, key, version]);
-  const { mayDelete } = useRights(bucket, { key });
+  const can = useAllowed(bucket, { key }, ACTIONS);
+  const mayWriteBeside = useAllowed(bucket, { prefix: folder }, ["s3:PutObject"])("s3:PutObject");
   const isThere = !loaded.error || loaded.data !== undefined;
   const isSealed = loaded.data?.has(SSE_C) ?? false;
   const isReadable = isThere && !isSealed;
@@ -82,8 +88,8 @@ export function Page({ place: { bucket, key, query } }) {
       isReadable && h(Button, { icon: "link", onClick: () => void share(bucket, key, version) }, t("copy-link")),
       isThere &&
         !version &&
-        mayDelete && [
-          isReadable && h(Button, { onClick: rename }, t("rename")),
+        can("s3:DeleteObject") && [
+          isReadable && mayWriteBeside && h(Button, { onClick: rename }, t("rename")),
           h(Button, { icon: "trash", onClick: () => void removeObjects(bucket, selection, back) }, t("delete")),
         ],
     ),
@@ -101,12 +107,13 @@ export function Page({ place: { bucket, key, query } }) {
               keyName: key,
               version,
               size: Number(headers.get("content-length")),
+              encoding: headers.get("content-encoding"),
               key: [bucket, key, version, headers.get("etag")].join("\n"),
             }),
-        h(Facts, { headers, bucket, keyName: key, version }),
+        h(Facts, { headers, bucket, keyName: key, version, can }),
       ]),
     ),
-    h(Versions, { bucket, keyName: key, shown: version, changed: loaded.reload }),
+    h(Versions, { bucket, keyName: key, shown: version, can, changed: loaded.reload }),
   );
 }
 
@@ -172,8 +179,8 @@ function Addresses({ bucket, keyName, version }) {
   );
 }
 
-/** @param {{headers: Headers, bucket: string, keyName: string, version?: string}} props */
-function Facts({ headers, bucket, keyName, version }) {
+/** @param {{headers: Headers, bucket: string, keyName: string, version?: string, can: import("../permissions.js").Can}} props */
+function Facts({ headers, bucket, keyName, version, can }) {
   const all = [...headers];
   const known = (/** @type {typeof FACTS | typeof IDS} */ facts) =>
     facts.flatMap(([name, text]) => (headers.get(name) ? [/** @type {const} */ ([t(text), headers.get(name) ?? ""])] : []));
@@ -185,6 +192,7 @@ function Facts({ headers, bucket, keyName, version }) {
     .map(([name, value]) => /** @type {const} */ ([name.slice(META.length), decodeWord(value)]));
   // Only versioned buckets can have Object Lock. The ID keeps a change from reaching a version that was written meanwhile.
   const versionId = headers.get("x-amz-version-id") ?? version;
+  const mayEdit = can(version ? "s3:PutObjectVersionTagging" : "s3:PutObjectTagging");
   const tags = useLoaded((signal) => readTags(bucket, keyName, version, signal), [bucket, keyName, version]);
   return h(
     "div",
@@ -204,14 +212,14 @@ function Facts({ headers, bucket, keyName, version }) {
           t("find-key.this"),
         ),
     ),
-    (versionId || headers.has(SSE_C)) && h(Protection, { location: { bucket, key: keyName, version: versionId } }),
+    (versionId || headers.has(SSE_C)) && h(Protection, { location: { bucket, key: keyName, version: versionId }, can }),
     metadata.length > 0 && h("section", null, h("h2", null, t("metadata")), h(List, { rows: metadata })),
     !(tags.error instanceof RequestError && tags.error.code === "AccessDenied") &&
       h(
         "section",
         null,
         h("h2", null, t("tags")),
-        showCurrent(tags, (found) => h(Tags, { tags: found, bucket, keyName, version, changed: tags.reload })),
+        showCurrent(tags, (found) => h(Tags, { tags: found, bucket, keyName, version, mayEdit, changed: tags.reload })),
       ),
   );
 }

@@ -1,7 +1,7 @@
-// What a click on Delete does: at once and with a way back where the bucket keeps versions, after a question where it does not.
+// What a click on Delete does: at once if the user can undo it from the bucket's versions, and otherwise after a question.
 
 import { search } from "../admin.js";
-import { deleteSelection, deleteVersions, IncompleteError } from "../deletion.js";
+import { deleteSelection, IncompleteError } from "../deletion.js";
 import { formatBytes, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
@@ -10,13 +10,20 @@ import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
+import { undeleteMethod, undoDeletion } from "../undelete.js";
 import { useBypass } from "./bypass.js";
+import { folderOf, isFinal, Kept, readRecovery } from "./recovery.js";
 
 /** @typedef {import("../deletion.js").Selection} Selection */
 
 /** From here on one types the bucket's name. */
 const MANY_OBJECTS = 100;
 const NAMES_SHOWN = 3;
+/** The sentence about versioning, unless the deletion of a version is known to be permanent. */
+const IF_KEPT = /** @type {const} */ ({ Off: "", Enabled: "Enabled", Suspended: "Suspended.kept", Unknown: "Unknown" });
+
+/** @param {Selection} selection */
+const scopeOf = ({ keys, folders }) => (keys.length ? { key: keys[0] } : { prefix: folders[0] });
 
 /**
  * Delete a selection, or ask first.
@@ -27,18 +34,13 @@ const NAMES_SHOWN = 3;
  * @param {{withVersions?: boolean}} [how] with all versions, which frees their room
  */
 export async function removeObjects(bucket, selection, changed, { withVersions = false } = {}) {
-  if (withVersions) {
-    openDialog((close) => h(Question, { bucket, selection, changed, close }));
-    return;
-  }
-  const versioning = await versioningOf(bucket);
-  if (versioning === "Enabled") {
-    await removeWithUndo(bucket, selection, changed);
-    return;
-  }
   try {
-    const { found, bytes } = await sumOf(bucket, selection);
-    openDialog((close) => h(Question, { bucket, selection, found, bytes, versioning, changed, close }));
+    const versioning = withVersions ? undefined : await versioningOf(bucket);
+    const method = versioning === "Enabled" && (await undeleteMethod(bucket, selection));
+    if (method) return await removeWithUndo(bucket, selection, changed, method);
+    const folder = folderOf(selection.keys[0] ?? selection.folders[0]);
+    const [recovery, sum] = await Promise.all([readRecovery(bucket, folder), withVersions ? {} : sumOf(bucket, selection)]);
+    openDialog((close) => h(Question, { bucket, selection, ...sum, versioning, recovery, changed, close }));
   } catch (error) {
     say(explain(error), { isError: true }); // without a count, the question would understate what is deleted
   }
@@ -48,15 +50,16 @@ export async function removeObjects(bucket, selection, changed, { withVersions =
  * @param {string} bucket
  * @param {Selection} selection
  * @param {() => unknown} changed
+ * @param {import("../undelete.js").Method} method
  */
-async function removeWithUndo(bucket, selection, changed) {
+async function removeWithUndo(bucket, selection, changed, method) {
   const report = say(t("deleting"), { isRunning: true });
   const undo = (/** @type {import("../s3.js").Target[]} */ markers) => ({
     label: t("undo"),
     run: async () => {
       const undone = say(t("undoing"), { isRunning: true });
       try {
-        await deleteVersions(bucket, markers);
+        await undoDeletion(bucket, markers, method);
         undone(t("undone", { count: markers.length }));
       } catch (error) {
         undone(explain(error), { isError: true });
@@ -90,13 +93,14 @@ async function sumOf(bucket, { keys, folders, contains }) {
 
 /**
  * @param {{bucket: string, selection: Selection, found?: number, bytes?: number,
- *   versioning?: "Off" | "Suspended" | "Unknown", changed: () => unknown, close: () => void}} props
+ *   versioning?: "Off" | "Enabled" | "Suspended" | "Unknown", recovery: import("./recovery.js").Recovery,
+ *   changed: () => unknown, close: () => void}} props
  *   without `found`, all versions are deleted
  */
-function Question({ bucket, selection, found, bytes = 0, versioning = "Off", changed, close }) {
+function Question({ bucket, selection, found, bytes = 0, versioning = "Off", recovery, changed, close }) {
   const [typed, setTyped] = useState("");
   const withVersions = found === undefined;
-  const bypass = useBypass(withVersions ? bucket : undefined);
+  const bypass = useBypass(bucket, scopeOf(selection), withVersions);
   const isMany = withVersions ? selection.folders.length > 0 : found >= MANY_OBJECTS;
   const [only] = selection.keys;
   const run = async () => {
@@ -112,17 +116,19 @@ function Question({ bucket, selection, found, bytes = 0, versioning = "Off", cha
   const some = names.slice(0, NAMES_SHOWN).join(", ") + (rest > 0 ? ` ${t("transfers.more", { count: rest })}` : "");
   const what = found === 1 && only ? quoted(only) : t("objects.count", { count: found ?? 0 });
   const sized = bytes ? `${what} (${formatBytes(bytes)})` : what;
-  const isPermanent = versioning === "Off";
+  const isPermanent = versioning === "Off" && isFinal(recovery);
   const title = t(isPermanent ? "delete.title" : "delete");
+  const effect = isFinal(recovery) ? versioning : IF_KEPT[versioning];
   return h(
     Dialog,
     { title, action: t("delete"), isDanger: true, close, run, isReady: !isMany || typed === bucket },
     withVersions
-      ? h("p", null, t("delete.versions", { what: some }))
+      ? h("p", null, t(isFinal(recovery) ? "delete.versions" : "delete.versions.kept", { what: some }))
       : [
           h("p", null, t(isPermanent ? "delete.for-good" : "delete.what", { what: sized })),
-          h("p", { class: isPermanent ? "quiet" : "note" }, t(`delete.${versioning}`)),
+          effect && h("p", { class: isPermanent ? "quiet" : "note" }, t(`delete.${effect}`)),
         ],
+    (withVersions || versioning === "Off" || versioning === "Suspended") && h(Kept, { recovery, close }),
     bypass.controls,
     isMany && h(Field, { label: t("type-name", { name: quoted(bucket) }), value: typed, onInput: setTyped, autofocus: true }),
   );

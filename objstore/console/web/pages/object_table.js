@@ -1,16 +1,14 @@
 // The rows of a folder, and what can be done with those that are selected.
 
 import { copyCommand, copyUri, downloadCommand } from "../commands.js";
-import { deleteVersions } from "../deletion.js";
-import { baseName, formatBytes, formatFullTime, formatTime, quoted, visible } from "../format.js";
+import { baseName, formatBytes, formatFullTime, formatTime, visible } from "../format.js";
 import { onRowKey } from "../keys.js";
 import { Button, LinkButton } from "../parts/button.js";
-import { explain } from "../parts/failure.js";
 import { fileIcon } from "../parts/file_icon.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
-import { say } from "../parts/toast.js";
+import { useAllowed } from "../permissions.js";
 import { h, useRef, useState } from "../preact.js";
 import { href } from "../router.js";
 import { address } from "../s3.js";
@@ -19,12 +17,39 @@ import { Count } from "./count.js";
 import { checkDownload, downloadAction } from "./download.js";
 import { openMove, openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
+import { canUndelete, restoreDeleted } from "./restore.js";
 import { share } from "./share.js";
 import { downloadZip } from "./zip.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
 /** @typedef {import("../router.js").Place} Place */
 /** @typedef {{id: string, entry?: Entry}} RowData a folder has no entry */
+/** @typedef {import("../permissions.js").Can} Can */
+
+export const OBJECT_ACTIONS = [
+  ...["s3:GetObject", "s3:PutObject", "s3:DeleteObject"],
+  ...["s3:GetObjectVersion", "s3:DeleteObjectVersion"],
+];
+
+/** @param {RowData} row */
+const scopeOf = ({ id, entry }) => (entry ? { key: id } : { prefix: id });
+
+/**
+ * Where deleted objects are shown, Delete removes all versions.
+ *
+ * @param {Place} place
+ */
+const deletesVersions = ({ query }) => Boolean(query.deleted) && !query.has && !query.order;
+
+/**
+ * @param {Place} place
+ * @param {Can} can
+ */
+const offers = (place, can) => ({
+  mayRead: can("s3:GetObject"),
+  mayDelete: can(deletesVersions(place) ? "s3:DeleteObjectVersion" : "s3:DeleteObject"),
+  mayMove: can("s3:GetObject", "s3:DeleteObject") && !place.query.deleted,
+});
 
 /**
  * Return what selected rows stand for.
@@ -37,8 +62,8 @@ const selectionOf = (rows) => ({
   folders: rows.filter(({ entry }) => !entry).map(({ id }) => id),
 });
 
-/** @param {{place: Place, listing: import("../s3.js").Listing, mayDelete: boolean, reload: () => Promise<void>}} props */
-export function ObjectTable({ place, listing, mayDelete, reload }) {
+/** @param {{place: Place, listing: import("../s3.js").Listing, can: Can, reload: () => Promise<void>}} props */
+export function ObjectTable({ place, listing, can, reload }) {
   const { bucket, key: folder, query } = place;
   /** @type {RowData[]} */
   const rows = [...listing.folders.map((id) => ({ id })), ...listing.objects.map((entry) => ({ id: entry.key, entry }))];
@@ -47,10 +72,10 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
   const selected = rows.filter(({ id }) => chosen.has(id));
   const selection = isAll ? { keys: [], folders: [folder + (query.find ?? "")], contains: query.has } : selectionOf(selected);
   const changed = () => (clear(), reload());
-  // Where deleted objects show, deleting means what is left of them, too.
-  const how = { withVersions: Boolean(query.deleted) && !query.has && !query.order };
-  const mayMove = mayDelete && !query.deleted;
-  const remove = (/** @type {RowData[]} */ some) => mayDelete && void removeObjects(bucket, selectionOf(some), changed, how);
+  const how = { withVersions: deletesVersions(place) };
+  const onlyRow = selected.length === 1 && !isAll ? scopeOf(selected[0]) : undefined;
+  const { mayRead, mayDelete, mayMove } = offers(place, useAllowed(bucket, onlyRow, OBJECT_ACTIONS, can));
+  const remove = (/** @type {RowData[]} */ some) => void removeObjects(bucket, selectionOf(some), changed, how);
   return h(
     "div",
     { class: "table-frame" },
@@ -65,7 +90,7 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
           onKeyDown: (/** @type {KeyboardEvent} */ event) =>
             onRowKey(event, {
               select: (at) => toggle(at, event.shiftKey),
-              remove: (at) => remove(selected.length ? selected : [rows[at]]),
+              remove: (at) => mayDelete && remove(selected.length ? selected : [rows[at]]),
             }),
         },
         rows.map((row, at) =>
@@ -74,11 +99,10 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
             row,
             isChosen: chosen.has(row.id),
             toggle: (/** @type {boolean} */ isRange) => toggle(at, isRange),
-            move: mayMove ? () => openMove(bucket, selectionOf([row]), folder, changed) : undefined,
-            rename: mayMove ? () => openRename(bucket, selectionOf([row]), changed) : undefined,
+            can,
+            changed,
             listing,
-            remove: mayDelete ? () => remove([row]) : undefined,
-            reload,
+            remove: () => remove([row]),
             key: row.id + (row.entry ? "" : "\n"),
           }),
         ),
@@ -91,6 +115,7 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
         selected,
         selection,
         isAll,
+        mayRead,
         clear,
         extend: isCut && selected.length === rows.length ? extend : undefined,
         move: mayMove && !isAll ? () => openMove(bucket, selection, folder, changed) : undefined,
@@ -160,10 +185,11 @@ const Head = ({ isSome, isEvery, toggleAll }) =>
   );
 
 /**
- * @param {{place: Place, row: RowData, isChosen: boolean, toggle: (isRange: boolean) => void, move?: () => void,
- *   rename?: () => void, remove?: () => void, listing: import("../s3.js").Listing, reload: () => Promise<void>}} props
+ * @param {{place: Place, row: RowData, isChosen: boolean, toggle: (isRange: boolean) => void, can: Can,
+ *   remove: () => void, listing: import("../s3.js").Listing, changed: () => Promise<void>}} props
  */
-function Row({ place, row: { id, entry }, isChosen, toggle, move, rename, remove, listing, reload }) {
+function Row({ place, row, isChosen, toggle, can, remove, listing, changed }) {
+  const { id, entry } = row;
   const { bucket, key: folder, query } = place;
   // A search finds objects anywhere below the folder: there their whole way is shown.
   const name = ((query.has || query.order) && id.slice(folder.length)) || baseName(id);
@@ -213,50 +239,51 @@ function Row({ place, row: { id, entry }, isChosen, toggle, move, rename, remove
     h(
       "td",
       { class: "tools" },
-      isGone ? h(Restore, { bucket, entry, reload }) : h(RowMenu, { bucket, id, entry, name, move, rename, remove }),
+      !isGone
+        ? h(RowMenu, { place, row, name, can, remove, changed })
+        : entry.isLost
+          ? h("span", { class: "quiet" }, t("deleted.lost"))
+          : canUndelete(can) &&
+            h(Button, { icon: "restore", onClick: () => void restoreDeleted(bucket, id, changed) }, t("restore")),
     ),
   );
 }
 
 /**
- * @param {{bucket: string, id: string, entry?: Entry, name: string, move?: () => void, rename?: () => void,
- *   remove?: () => void}} props
+ * The row's own permissions are checked when the user first reaches its menu. Until then, those of the folder apply.
+ *
+ * @param {{place: Place, row: RowData, name: string, can: Can, remove: () => void, changed: () => unknown}} props
  */
-const RowMenu = ({ bucket, id, entry, name, move, rename, remove }) =>
-  h(Menu, {
+function RowMenu({ place, row, name, can, remove, changed }) {
+  const { bucket, key: folder } = place;
+  const { id, entry } = row;
+  const [isReached, setReached] = useState(false);
+  const canHere = useAllowed(bucket, isReached ? scopeOf(row) : undefined, OBJECT_ACTIONS, can);
+  const { mayRead, mayDelete, mayMove } = offers(place, canHere);
+  const mayRename = mayMove && (can("s3:PutObject") || canHere("s3:PutObject"));
+  const selection = selectionOf([row]);
+  const zip = () => void downloadZip(bucket, id, selection);
+  const reach = () => setReached(true);
+  const menu = h(Menu, {
     label: t("actions-for", { name: visible(name) }),
     actions: [
-      entry
-        ? downloadAction(bucket, id)
-        : { text: t("download.zip"), icon: "download", run: () => void downloadZip(bucket, id, { keys: [], folders: [id] }) },
-      entry && { text: t("copy-link"), icon: "link", run: () => void share(bucket, id) },
+      mayRead && (entry ? downloadAction(bucket, id) : { text: t("download.zip"), icon: "download", run: zip }),
+      mayRead && entry && { text: t("copy-link"), icon: "link", run: () => void share(bucket, id) },
       copyUri(bucket, id),
-      { ...copyCommand(downloadCommand(bucket, id, !entry)), text: t("copy-command"), icon: "copy" },
-      rename && { text: t("rename"), icon: "file", run: rename },
-      move && { text: t("move.open"), icon: "folder", run: move },
-      remove && { text: t("delete"), icon: "trash", isDanger: true, run: remove },
+      mayRead && { ...copyCommand(downloadCommand(bucket, id, !entry)), text: t("copy-command"), icon: "copy" },
+      mayRename && { text: t("rename"), icon: "file", run: () => openRename(bucket, selection, changed) },
+      mayMove && { text: t("move.open"), icon: "folder", run: () => openMove(bucket, selection, folder, changed) },
+      mayDelete && { text: t("delete"), icon: "trash", isDanger: true, run: remove },
     ],
   });
-
-/** @param {{bucket: string, entry: Entry, reload: () => Promise<void>}} props */
-function Restore({ bucket, entry, reload }) {
-  const run = async () => {
-    try {
-      await deleteVersions(bucket, [{ key: entry.key, version: entry.version }]);
-      say(t("restored", { name: quoted(baseName(entry.key)) }));
-      await reload();
-    } catch (error) {
-      say(explain(error), { isError: true });
-    }
-  };
-  return h(Button, { icon: "restore", onClick: () => void run() }, t("restore"));
+  return h("div", { onPointerDown: reach, onClick: reach }, menu);
 }
 
 /**
  * @param {{bucket: string, folder: string, selected: RowData[], selection: import("../deletion.js").Selection, isAll: boolean,
- *   clear: () => void, extend?: () => void, move?: () => void, remove?: () => void}} props
+ *   mayRead: boolean, clear: () => void, extend?: () => void, move?: () => void, remove?: () => void}} props
  */
-function SelectionBar({ bucket, folder, selected, selection, isAll, clear, extend, move, remove }) {
+function SelectionBar({ bucket, folder, selected, selection, isAll, mayRead, clear, extend, move, remove }) {
   const bytes = selected.reduce((sum, { entry }) => sum + (entry?.size ?? 0), 0);
   const [only] = selected;
   const isOne = !isAll && selected.length === 1 && only.entry && !only.entry.isMarker;
@@ -273,7 +300,7 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
     ),
     extend && !isAll && h(Button, { kind: "quiet", onClick: extend }, t("select.everything")),
     h("span", { class: "space" }),
-    isOne
+    mayRead && isOne
       ? h(
           LinkButton,
           {
@@ -286,7 +313,8 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
           },
           t("download"),
         )
-      : h(
+      : mayRead &&
+        h(
           Button,
           {
             kind: "quiet",

@@ -12,18 +12,19 @@ import { Name } from "../parts/name.js";
 import { Empty, Heading, showLoaded } from "../parts/page.js";
 import { Search } from "../parts/search.js";
 import { say } from "../parts/toast.js";
+import { mayListVersions, useAllowed } from "../permissions.js";
 import { h, useEffect, useState } from "../preact.js";
 import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
 import { createFolder, listObjects, listVersions, versioningOf } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
-import { useRights } from "../state/rights.js";
 import { pagesAt } from "../past.js";
 import { t } from "../texts.js";
 import { Contents } from "./growth.js";
-import { ObjectTable } from "./object_table.js";
+import { OBJECT_ACTIONS, ObjectTable } from "./object_table.js";
 import { openMoment, Past } from "./past.js";
 import { Path } from "./path.js";
+import { restoreTab, useRecovery } from "./recovery.js";
 import { Unlisted } from "./unlisted.js";
 import { DropZone, UploadMenu } from "./upload.js";
 
@@ -34,6 +35,8 @@ const PAGE_ROWS = 200;
 const ROWS_MAX = 1000;
 /** Pages that hold old versions only are passed over, so many at a time. */
 const PAGES_PASSED = 10;
+/** A user with one of these gets the link to the settings. */
+const SETTINGS_ACTIONS = ["s3:PutBucketPolicy", "s3:PutBucketVersioning", "s3:PutLifecycleConfiguration", "s3:DeleteBucket"];
 
 /**
  * Ask for what the address says.
@@ -71,13 +74,16 @@ async function load({ bucket, key: folder, query }, limit, signal) {
 async function loadLatest(bucket, { prefix, limit, after, signal }) {
   /** @type {Listing} */
   const sum = { folders: [], objects: [], next: after };
+  const withContent = new Set();
   for (let page = 0; page < PAGES_PASSED && sum.next && sum.folders.length + sum.objects.length < limit; page += 1) {
     const { folders, objects, next } = await listVersions(bucket, { prefix, limit: ROWS_MAX, after: sum.next, signal });
     sum.folders.push(...folders);
     sum.objects.push(...objects.filter(({ isLatest }) => isLatest));
+    for (const { key, isMarker } of objects) if (!isMarker) withContent.add(key);
     sum.next = next;
   }
-  return sum;
+  withContent.add(sum.next?.["key-marker"]); // Its versions may be on the next page.
+  return { ...sum, objects: sum.objects.map((entry) => ({ ...entry, isLost: !withContent.has(entry.key) })) };
 }
 
 /**
@@ -108,19 +114,18 @@ export function Page({ place }) {
   const question = [bucket, folder, ...["find", "has", "order", "deleted", "after", "at"].map((name) => query[name])];
   const loaded = useLoaded((signal) => load(place, limit, signal), [...question, limit]);
   useEffect(() => setLimit(PAGE_ROWS), question);
-  const { mayWrite, mayDelete, mayChange, mayCreateFolder } = useRights(bucket, { prefix: folder });
-  // If the state is unknown, the bucket may have versions.
-  const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
-  const hasVersions = versioning !== undefined && versioning !== "Off";
+  const can = useAllowed(bucket, { prefix: folder }, OBJECT_ACTIONS);
+  const mayWrite = can("s3:PutObject");
+  const mayCreateFolder = useAllowed(bucket, { key: `${folder}*/` }, ["s3:PutObject"])("s3:PutObject");
   const name = folder ? folder.split("/").at(-2) || "/" : bucket;
   const isNowhere = loaded.error instanceof RequestError && loaded.error.code === "NoSuchBucket";
   const isClosed = loaded.error instanceof RequestError && loaded.error.code === "AccessDenied";
   const isAbsent = isNowhere || isClosed;
-  const readOnly = !mayWrite && !mayDelete && t("read-only");
+  const readOnly = !mayWrite && !can("s3:DeleteObject") && t(can("s3:GetObject") ? "read-only" : "list-only");
   const isBare = !loaded.data?.folders.length && !loaded.data?.objects.length && !loaded.data?.next;
   return h(
     DropZone,
-    { bucket, folder, changed: loaded.reload },
+    { bucket, folder, mayWrite, changed: loaded.reload },
     h(Path, { bucket, folder }),
     h(
       Heading,
@@ -136,37 +141,57 @@ export function Page({ place }) {
           { icon: "folderPlus", onClick: () => openDialog((close) => h(NewFolder, { bucket, folder, close })) },
           t("folder.new"),
         ),
-      !folder &&
-        !isNowhere &&
-        h(LinkButton, { icon: "camera", href: href("settings", bucket, "", { tab: "snapshots" }) }, t("nav.snapshots")),
-      !folder && mayChange && h(LinkButton, { icon: "settings", href: href("settings", bucket) }, t("settings")),
-      !folder &&
-        !mayChange &&
-        h(LinkButton, { icon: "activity", href: href("settings", bucket, "", { tab: "changes" }) }, t("tab.changes")),
+      !folder && !isNowhere && h(BucketLinks, { bucket }),
       mayWrite && h(UploadMenu, { bucket, folder }),
     ),
-    !isAbsent && h(Toolbar, { place, hasVersions, reload: loaded.reload }),
+    !isAbsent && h(Toolbar, { place, reload: loaded.reload }),
+    !isAbsent && query.find && !isBare && h("p", { class: "search-further" }, h(SearchLink, { place })),
     isClosed
       ? h(Unlisted, { bucket, folder, mayWrite, key: folder })
       : showLoaded(loaded, (listing) =>
           query.at
             ? [
-                h(Past, { place, listing, mayWrite, reload: loaded.reload }),
+                h(Past, { place, listing, can, reload: loaded.reload }),
                 listing.next && h("p", { class: "more quiet" }, t("more.filter")),
               ]
             : isBare
               ? h(Nothing, { place, mayWrite })
               : [
-                  h(ObjectTable, { place, listing, mayDelete, reload: loaded.reload, key: question.join("\n") }),
+                  h(ObjectTable, { place, listing, can, reload: loaded.reload, key: question.join("\n") }),
                   h(More, { place, listing, limit, setLimit }),
                 ],
         ),
   );
 }
 
-/** @param {{place: Place, hasVersions: boolean, reload: () => Promise<void>}} props */
-function Toolbar({ place, hasVersions, reload }) {
+/** @param {{bucket: string}} props */
+function BucketLinks({ bucket }) {
+  const can = useAllowed(bucket, {}, [...SETTINGS_ACTIONS, "s3:ListBucketSnapshots", "s3:ListBucket"]);
+  const tab = (/** @type {string} */ name) => href("settings", bucket, "", { tab: name });
+  return [
+    can("s3:ListBucketSnapshots") && h(LinkButton, { icon: "camera", href: tab("snapshots") }, t("nav.snapshots")),
+    SETTINGS_ACTIONS.some((action) => can(action))
+      ? h(LinkButton, { icon: "settings", href: tab("") }, t("settings"))
+      : can("s3:ListBucket") && h(LinkButton, { icon: "activity", href: tab("changes") }, t("tab.changes")),
+  ];
+}
+
+/**
+ * Return whether a folder may have versions that the user can list. It may if the versioning state is unknown.
+ *
+ * @param {string} bucket
+ * @param {string} folder
+ */
+function useHasVersions(bucket, folder) {
+  const load = async () => (await versioningOf(bucket)) !== "Off" && mayListVersions(bucket, folder);
+  return useLoaded(load, [bucket, folder]).data ?? false;
+}
+
+/** @param {{place: Place, reload: () => Promise<void>}} props */
+function Toolbar({ place, reload }) {
   const { bucket, key: folder, query } = place;
+  const hasVersions = useHasVersions(bucket, folder);
+  const recovery = useRecovery(bucket, folder);
   const to = (/** @type {Record<string, string | undefined>} */ change) =>
     href("browse", bucket, folder, { ...query, after: undefined, ...change });
   const { order = "", deleted = "", has = "" } = query;
@@ -197,6 +222,9 @@ function Toolbar({ place, hasVersions, reload }) {
         run: () => go(to({ order: name, deleted: "", at: "" })),
       })),
     }),
+    !hasVersions &&
+      recovery?.mayRestore &&
+      h(LinkButton, { kind: "quiet", icon: "restore", href: restoreTab(recovery) }, t("deletions")),
     hasVersions && [
       h(
         Button,
@@ -218,20 +246,18 @@ function Toolbar({ place, hasVersions, reload }) {
   );
 }
 
+/** @param {{place: Place}} props */
+const SearchLink = ({ place: { bucket, key, query } }) =>
+  h(
+    LinkButton,
+    { icon: "search", href: href("browse", bucket, key, { has: query.find }) },
+    t("search-everywhere", { name: quoted(query.find) }),
+  );
+
 /** @param {{place: Place, mayWrite: boolean}} props */
-function Nothing({ place: { bucket, key: folder, query }, mayWrite }) {
-  const { find, has } = query;
-  if (find) {
-    return h(
-      Empty,
-      { icon: "search", title: t("nothing-begins", { name: quoted(find) }) },
-      h(
-        "a",
-        { class: "button plain", href: href("browse", bucket, folder, { has: find }) },
-        t("search-everywhere", { name: quoted(find) }),
-      ),
-    );
-  }
+function Nothing({ place, mayWrite }) {
+  const { find, has } = place.query;
+  if (find) return h(Empty, { icon: "search", title: t("nothing-begins", { name: quoted(find) }) }, h(SearchLink, { place }));
   if (has) return h(Empty, { icon: "search", title: t("nothing-contains", { name: quoted(has) }) });
   return h(Empty, { icon: "upload", title: t("nothing-here") }, mayWrite && h("p", null, t("nothing-here.about")));
 }

@@ -5,21 +5,23 @@ import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Name } from "../parts/name.js";
-import { showLoaded } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { abortUpload, abortUploads, listUploads } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { ifAllowed, showStatus } from "./allowed.js";
 
 const PAGE_ROWS = 20;
+const ABORT = "s3:AbortMultipartUpload";
 
 /** @typedef {import("../s3.js").OpenUpload} OpenUpload */
 
-/** @param {{bucket: string, bytes: number | null, changed: () => Promise<void>}} props `bytes` of all their parts */
-export function OpenUploads({ bucket, bytes, changed }) {
+/** @param {import("./allowed.js").SectionProps & {bytes: number | null, changed: () => Promise<void>}} props */
+export function OpenUploads({ bucket, can, bytes, changed }) {
   const loaded = useLoaded((signal) => listUploads(bucket, "", signal), [bucket]);
   const [limit, setLimit] = useState(PAGE_ROWS);
+  const mayAbort = can(ABORT);
   const again = () => Promise.all([loaded.reload(), changed()]);
   const discard = async (/** @type {OpenUpload} */ { key, id }) => {
     try {
@@ -44,30 +46,33 @@ export function OpenUploads({ bucket, bytes, changed }) {
         h("p", null, t("uploads.question")),
       ),
     );
-  return showLoaded(loaded, (uploads) => [
+  const discardAll = h(Button, { icon: "trash", onClick: askFirst }, `${t("uploads.discard-all")}…`);
+  return showStatus(loaded, (uploads) => [
     h(
       "p",
       null,
-      uploads.length ? t("uploads.some", { count: uploads.length, size: formatBytes(bytes ?? 0) }) : t("uploads.none"),
+      uploads.length
+        ? t(bytes === null ? "uploads.count" : "uploads.some", { count: uploads.length, size: formatBytes(bytes ?? 0) })
+        : t("uploads.none"),
     ),
     uploads.length > 0 &&
       h(
         "ul",
         { class: "lines" },
-        uploads.slice(0, limit).map((upload) => h(Row, { upload, discard: () => void discard(upload), key: upload.id })),
+        uploads.slice(0, limit).map((upload) => h(Row, { upload, mayAbort, discard: () => void discard(upload), key: upload.id })),
       ),
     uploads.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")),
-    uploads.length > 1 && h(Button, { icon: "trash", onClick: askFirst }, `${t("uploads.discard-all")}…`),
+    uploads.length > 0 && ifAllowed(can, [ABORT], uploads.length > 1 && discardAll),
   ]);
 }
 
-/** @param {{upload: OpenUpload, discard: () => void}} props */
-const Row = ({ upload: { key, begun }, discard }) =>
+/** @param {{upload: OpenUpload, mayAbort: boolean, discard: () => void}} props */
+const Row = ({ upload: { key, begun }, mayAbort, discard }) =>
   h(
     "li",
     null,
     h(Name, null, key),
     h("span", { class: "quiet", title: formatFullTime(begun) }, t("uploads.since", { time: formatTime(begun) })),
     h("span", { class: "space" }),
-    h(Button, { label: t("uploads.discard", { name: visible(key) }), onClick: discard }, t("discard")),
+    mayAbort && h(Button, { label: t("uploads.discard", { name: visible(key) }), onClick: discard }, t("discard")),
   );

@@ -11,6 +11,7 @@ import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
 import { reportFailure } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
+import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { t } from "../texts.js";
@@ -42,8 +43,12 @@ function Moment({ place: { bucket, key, query }, close }) {
   );
 }
 
-/** @param {{place: Place, listing: import("../s3.js").Listing, mayWrite: boolean, reload: () => Promise<void>}} props */
-export function Past({ place, listing, mayWrite, reload }) {
+/**
+ * @param {{place: Place, listing: import("../s3.js").Listing, can: import("../permissions.js").Can,
+ *   reload: () => Promise<void>}} props
+ */
+export function Past({ place, listing, can, reload }) {
+  const [mayRead, mayWrite] = [can("s3:GetObjectVersion"), can(...TO_COPY_VERSIONS)];
   const { bucket, key: folder, query } = place;
   const at = new Date(query.at);
   const act = async (/** @type {() => Promise<string>} */ action) => {
@@ -95,7 +100,7 @@ export function Past({ place, listing, mayWrite, reload }) {
           ),
         ),
         listing.objects.map((entry) =>
-          h(Row, { bucket, entry, restore: mayWrite ? () => void one(entry) : undefined, key: entry.key }),
+          h(Row, { bucket, entry, mayRead, restore: mayWrite ? () => void one(entry) : undefined, key: entry.key }),
         ),
       ),
     ),
@@ -119,8 +124,8 @@ const Head = () =>
 /** @param {{to: string, icon: import("../parts/icon.js").IconName, name: string}} props */
 const Link = ({ to, icon, name }) => h("a", { class: "row-link", href: to }, h(Icon, { name: icon }), h(Name, null, name));
 
-/** @param {{bucket: string, entry: Entry, restore?: () => void}} props */
-const Row = ({ bucket, entry: { key, version, size, modified, isLatest }, restore }) =>
+/** @param {{bucket: string, entry: Entry, mayRead: boolean, restore?: () => void}} props */
+const Row = ({ bucket, entry: { key, version, size, modified, isLatest }, mayRead, restore }) =>
   h(
     "tr",
     null,
@@ -139,12 +144,13 @@ const Row = ({ bucket, entry: { key, version, size, modified, isLatest }, restor
     h(
       "td",
       { class: "tools" },
-      h(Menu, {
-        label: t("actions-for", { name: visible(baseName(key)) }),
-        actions: [
-          downloadAction(bucket, key, version),
-          restore && !isLatest && { text: t("version.restore"), icon: "restore", run: restore },
-        ],
-      }),
+      mayRead &&
+        h(Menu, {
+          label: t("actions-for", { name: visible(baseName(key)) }),
+          actions: [
+            downloadAction(bucket, key, version),
+            restore && !isLatest && { text: t("version.restore"), icon: "restore", run: restore },
+          ],
+        }),
     ),
   );

@@ -7,14 +7,19 @@ import { Choice, Field } from "../parts/field.js";
 import { confirm, Properties } from "../parts/settings.js";
 import { h, useState } from "../preact.js";
 import { t } from "../texts.js";
+import { ifAllowed } from "./allowed.js";
 
-/** @typedef {{kind: "window" | "feed-retention", seconds: number, save: (seconds: number) => Promise<unknown>}} Setting */
+/**
+ * @typedef {{kind: "window" | "feed-retention", seconds: number, save: (seconds: number) => Promise<unknown>,
+ *   isCapped?: boolean}} Setting `isCapped` means that the user can only shorten it
+ */
 
 const [MINUTE_S, HOUR_S, DAY_S] = [60, 3600, 86_400];
+const TO_CHANGE = { window: "s3:PutBucketVersioning", "feed-retention": "objstore:ManageChangeFeed" };
 
-/** @param {Setting & {rows: string[][]}} props 0 seconds means off */
-export function Period({ kind, seconds, rows, save }) {
-  const edit = () => openDialog((close) => h(PeriodForm, { kind, seconds, save, close }));
+/** @param {Setting & {rows: string[][], can: import("../permissions.js").Can}} props 0 seconds means off */
+export function Period({ kind, seconds, rows, save, can, isCapped }) {
+  const edit = () => openDialog((close) => h(PeriodForm, { kind, seconds, save, isCapped, close }));
   const title = t(`setting.${kind}.disable`);
   const disable = () =>
     confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save(0) });
@@ -24,17 +29,27 @@ export function Period({ kind, seconds, rows, save }) {
     h(
       "div",
       { class: "actions" },
-      h(Button, { onClick: edit }, t(`setting.${kind}.edit`)),
-      seconds > 0 && h(Button, { onClick: disable }, `${title}…`),
+      ifAllowed(
+        can,
+        [TO_CHANGE[kind]],
+        [
+          isCapped && !seconds
+            ? h("p", { class: "quiet" }, t("window.root"))
+            : h(Button, { onClick: edit }, t(`setting.${kind}.edit`)),
+          seconds > 0 && h(Button, { onClick: disable }, `${title}…`),
+        ],
+      ),
     ),
   ];
 }
 
 /** @param {Setting & {close: () => void}} props */
-function PeriodForm({ kind, seconds, save, close }) {
+function PeriodForm({ kind, seconds, save, isCapped, close }) {
   const [unit, setUnit] = useState([DAY_S, HOUR_S].find((one) => seconds % one === 0) ?? MINUTE_S);
   const [count, setCount] = useState(String(seconds / unit || 1));
   const next = Math.round(Number(count) * unit);
+  const isTooLong = isCapped && next > seconds;
+  const isReady = next > 0 && !isTooLong;
   /** @type {[string, string][]} */
   const options = [
     [`${MINUTE_S}`, t("period.minutes")],
@@ -43,7 +58,7 @@ function PeriodForm({ kind, seconds, save, close }) {
   ];
   return h(
     Dialog,
-    { title: t(kind), action: t("save"), close, isReady: next > 0, isUnchanged: next === seconds, run: () => save(next) },
+    { title: t(kind), action: t("save"), close, isReady, isUnchanged: next === seconds, run: () => save(next) },
     h("p", { class: "quiet" }, t(`setting.${kind}.about`)),
     h(
       "div",
@@ -51,6 +66,7 @@ function PeriodForm({ kind, seconds, save, close }) {
       h(Field, { label: t("period"), value: count, onInput: setCount, type: "number", autofocus: true }),
       h(Choice, { label: t("unit"), value: String(unit), options, onChange: (value) => setUnit(Number(value)) }),
     ),
+    isTooLong && h("p", { class: "note warn" }, t("window.root")),
     next > 0 && next < seconds && h("p", { class: "note warn" }, t("period.shorter")),
   );
 }

@@ -11,20 +11,51 @@ import { t } from "../texts.js";
 
 const TEXT_BYTES_MAX = 256 * 1024;
 const HTML_BYTES_MAX = 2 * 1024 * 1024;
+const COMPRESSED = /\b(gzip|deflate|br|zstd)\b/;
+
+/**
+ * Return the start of a compressed text, or undefined if it cannot be decoded. The server sends the stored bytes.
+ *
+ * @param {string} path
+ * @param {string} encoding
+ * @param {AbortSignal} signal
+ */
+async function decompressedStart(path, encoding, signal) {
+  const headers = { Range: `bytes=0-${TEXT_BYTES_MAX - 1}` };
+  const { responseText } = await send({ method: "GET", path, headers, isBinary: true, signal });
+  const stored = new Blob([Uint8Array.from(responseText, (character) => character.charCodeAt(0))]);
+  const format = /** @type {CompressionFormat} */ (encoding === "br" ? "brotli" : encoding);
+  let text = "";
+  try {
+    const reader = stored.stream().pipeThrough(new DecompressionStream(format)).pipeThrough(new TextDecoderStream()).getReader();
+    for (let piece = await reader.read(); !piece.done && text.length <= TEXT_BYTES_MAX; piece = await reader.read()) {
+      text += piece.value;
+    }
+    return text;
+  } catch {
+    return text || undefined; // The range can end within the stream.
+  }
+}
 
 /**
  * Return the element that displays an object, and the start of the object if it is shown as text.
  *
  * @param {string} path
  * @param {number} size
+ * @param {string} encoding the object's Content-Encoding
  * @param {AbortSignal} signal
  * @returns {Promise<{element: string, text?: string}>} `element` is empty if there is no preview
  */
-async function load(path, size, signal) {
+async function load(path, size, encoding, signal) {
   if (size === 0) return { element: "" };
   try {
     const type = (await head({ path, signal })).getResponseHeader("content-type")?.toLowerCase() ?? "";
     const [family] = type.split("/");
+    const [compression] = encoding.toLowerCase().match(COMPRESSED) ?? [];
+    if (compression) {
+      const text = family === "text" ? await decompressedStart(path, compression, signal) : undefined;
+      return { element: text === undefined ? "" : "pre", text };
+    }
     if (family === "image") return { element: "img" };
     if (family === "video" || family === "audio") return { element: family };
     if (family !== "text" || (type.startsWith("text/html") && size <= HTML_BYTES_MAX)) return { element: "iframe" };
@@ -37,11 +68,11 @@ async function load(path, size, signal) {
   }
 }
 
-/** @param {{bucket: string, keyName: string, name: string, version?: string, size: number}} props */
-export function Preview({ bucket, keyName, name, version, size }) {
+/** @param {{bucket: string, keyName: string, name: string, version?: string, size: number, encoding?: string}} props */
+export function Preview({ bucket, keyName, name, version, size, encoding = "" }) {
   const [hasFailed, setFailed] = useState(false);
   const src = address(bucket, keyName, { versionId: version }, "view");
-  const loaded = useLoaded((signal) => load(src, size, signal), [src, size]);
+  const loaded = useLoaded((signal) => load(src, size, encoding, signal), [src, size]);
   const onError = () => setFailed(true);
   const label = t("preview", { name: visible(name) });
   if (!loaded.data) return h("div", { class: "preview" }, showLoaded(loaded, () => null));

@@ -5,15 +5,16 @@ import { childOf, childrenOf, node, textOf, withPath } from "../documents.js";
 import { formatNumber, quoted } from "../format.js";
 import { filterOf, withFilter } from "../lifecycle.js";
 import { textAt } from "../parts/document_form.js";
-import { showLoaded } from "../parts/page.js";
 import { confirm, ItemList } from "../parts/settings.js";
 import { KeyTable } from "../parts/table.js";
 import { h } from "../preact.js";
+import { versioningOf } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
+import { showStatus } from "./allowed.js";
 import { Backlog } from "./change_feed.js";
-import { Configuration, Rules, withRule } from "./configuration.js";
+import { Configuration, Rules, TO_CHANGE, withRule } from "./configuration.js";
 import { NoTargets } from "./targets.js";
 
 /** @typedef {import("../documents.js").Node} Node */
@@ -83,10 +84,12 @@ const newRule = (target, rules) =>
     node("Destination", [node("Bucket", `${ARN}${target}/`)]),
   ]);
 
-/** @param {{bucket: string}} props */
-export function Replication({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Replication({ bucket, can }) {
   const loaded = useLoaded((signal) => listBucketTargets(bucket, "replication/targets", signal), [bucket]);
   const targets = loaded.data ?? [];
+  const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
+  const needsVersioning = versioning === "Off" || versioning === "Suspended";
   const names = targets.map(({ name }) => name);
   /** @type {Parameters<typeof Configuration>[0]["draw"]} */
   const draw = (root, save) => {
@@ -102,8 +105,9 @@ export function Replication({ bucket }) {
     return [
       h(Rules, {
         kind: "replication",
+        can,
         rules,
-        template: names.length ? newRule(names[0], rules) : undefined,
+        template: names.length && !needsVersioning ? newRule(names[0], rules) : undefined,
         name: { label: t("rule.name"), ...textAt("ID") },
         status: { label: t("rule.enabled"), type: "switch", ...textAt("Status") },
         fields: (rule) => fieldsOf(rule, role, names),
@@ -117,14 +121,15 @@ export function Replication({ bucket }) {
         ],
         replace,
       }),
-      !names.length && showLoaded(loaded, () => h(NoTargets, null)),
+      can(TO_CHANGE.replication) && needsVersioning && h("p", { class: "quiet" }, t("replication.needs-versioning")),
+      can(TO_CHANGE.replication) && !names.length && showStatus(loaded, () => h(NoTargets, null)),
     ];
   };
   return h(Configuration, { bucket, kind: "replication", draw });
 }
 
-/** @param {{bucket: string}} props */
-export function ReplicationStatus({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function ReplicationStatus({ bucket, can }) {
   const loaded = useLoaded((signal) => readReplication(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
   const item = (/** @type {Api.DestinationStatus} */ destination) => {
@@ -134,12 +139,17 @@ export function ReplicationStatus({ bucket }) {
     const rows = failures.map(({ key, cause, attempts }) => [key, cause, formatNumber(attempts)]);
     return h(
       Backlog,
-      { ...destination, key: name, isBusy: isScanning, actions: [{ text: `${t("resync")}…`, icon: "retry", run }] },
+      {
+        ...destination,
+        key: name,
+        isBusy: isScanning,
+        actions: [can(TO_CHANGE.replication) && { text: `${t("resync")}…`, icon: "retry", run }],
+      },
       isScanning && h("p", null, t("dry-run.progress", { count: scanned })),
       lost > 0 && h("p", null, t("replication.lost", { count: lost })),
       destination.catalog_error && h("p", null, `Iceberg: ${destination.catalog_error}`),
       rows.length > 0 && h(KeyTable, { caption: t("pitr.count.failed"), columns: [t("cause"), t("replication.attempts")], rows }),
     );
   };
-  return showLoaded(loaded, ({ destinations }) => h(ItemList, { items: destinations.map(item), none: t("replication.idle") }));
+  return showStatus(loaded, ({ destinations }) => h(ItemList, { items: destinations.map(item), none: t("replication.idle") }));
 }

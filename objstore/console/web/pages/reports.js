@@ -6,12 +6,12 @@ import { node, textOf, withChild, withPath } from "../documents.js";
 import { formatFullTime } from "../format.js";
 import { bucketAt, listAt, textAt } from "../parts/document_form.js";
 import { explain } from "../parts/failure.js";
-import { showCurrent } from "../parts/page.js";
 import { reportFailure } from "../parts/settings.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
+import { showSetting } from "./allowed.js";
 import { Configuration, Rules, saved, Toggled } from "./configuration.js";
 
 /** @typedef {import("../parts/document_form.js").FormField} FormField */
@@ -31,8 +31,8 @@ const NEW_INVENTORY = node("InventoryConfiguration", [
   node("Schedule", [node("Frequency", "Daily")]),
 ]);
 
-/** @param {{bucket: string}} props */
-export function Logging({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Logging({ bucket, can }) {
   const status = useLoaded((signal) => readLogStatus(bucket, signal), [bucket]);
   usePolling(status, REFRESH_MS);
   const more = [[t("delivery.error"), status.error ? explain(status.error) : (status.data?.error ?? "")]];
@@ -51,7 +51,7 @@ export function Logging({ bucket }) {
   return h(Configuration, {
     bucket,
     kind: "logging",
-    draw: (root, save) => h(Toggled, { kind: "logging", root, template, fields, save, more }),
+    draw: (root, save) => h(Toggled, { kind: "logging", root, template, fields, save, more, can }),
   });
 }
 
@@ -91,8 +91,8 @@ const statusRows = ({ state, rows, next_run: next, error, last }) => [
   [t("delivery.error"), error],
 ];
 
-/** @param {{bucket: string}} props */
-export function Inventory({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Inventory({ bucket, can }) {
   const loaded = useLoaded((signal) => listInventories(bucket, signal), [bucket]);
   const status = useLoaded((signal) => readInventoryStatus(bucket, signal), [bucket, loaded.data]);
   usePolling(status, REFRESH_MS);
@@ -101,9 +101,10 @@ export function Inventory({ bucket }) {
     return status.data?.inventories.filter(({ id }) => id === textOf(rule, "Id")).flatMap(statusRows) ?? [];
   };
   const run = (/** @type {string} */ id) => reportFailure(runInventory(bucket, id).then(status.reload));
-  return showCurrent(loaded, (rules) =>
+  return showSetting(loaded, (rules) =>
     h(Rules, {
       kind: "inventory",
+      can,
       rules,
       template: NEW_INVENTORY,
       name: { label: t("name"), hint: t("inventory.name.hint"), required: true, ...textAt("Id") },

@@ -1,10 +1,15 @@
 // Confirmation of a restore. A restore is reversible only while versioning is enabled; otherwise it replaces the null version.
 
-import { quoted } from "../format.js";
+import { baseName, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
+import { explain } from "../parts/failure.js";
+import { say } from "../parts/toast.js";
+import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h } from "../preact.js";
 import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
+import { undelete, undeleteMethod } from "../undelete.js";
+import { folderOf, isFinal, Kept, readRecovery } from "./recovery.js";
 
 /**
  * Restore a version immediately if that is reversible, and ask first otherwise.
@@ -16,12 +21,39 @@ import { t } from "../texts.js";
 export async function confirmRestore(bucket, key, run) {
   const versioning = await versioningOf(bucket);
   if (versioning === "Enabled") return run();
+  const recovery = await readRecovery(bucket, folderOf(key));
+  const suspended = isFinal(recovery) ? "restore.suspended" : "restore.suspended.kept";
   openDialog((close) =>
     h(
       Dialog,
       { title: t("version.restore"), action: t("restore"), isDanger: true, close, run },
       h("p", null, quoted(key)),
-      h("p", { class: "note bad" }, t(versioning === "Suspended" ? "restore.suspended" : "restore.unknown")),
+      h("p", { class: "note bad" }, t(versioning === "Suspended" ? suspended : "restore.unknown")),
+      versioning === "Suspended" && h(Kept, { recovery, close }),
     ),
   );
 }
+
+/**
+ * Restore a deleted object, and report the result.
+ *
+ * @param {string} bucket
+ * @param {string} key
+ * @param {() => Promise<unknown>} changed
+ */
+export async function restoreDeleted(bucket, key, changed) {
+  try {
+    const method = (await undeleteMethod(bucket, { keys: [key], folders: [] })) ?? "copies";
+    const run = async () => {
+      await undelete(bucket, key, method);
+      say(t("restored", { name: quoted(baseName(key)) }));
+      await changed();
+    };
+    await (method === "markers" ? run() : confirmRestore(bucket, key, run));
+  } catch (error) {
+    say(explain(error), { isError: true });
+  }
+}
+
+/** @param {import("../permissions.js").Can} can */
+export const canUndelete = (can) => can("s3:DeleteObjectVersion") || can(...TO_COPY_VERSIONS);

@@ -62,16 +62,13 @@ function Review({ request, dryRun, changed, close }) {
   const offered = isRunning ? [] : OVERRIDES.filter(([code]) => restore.failures.some((one) => one.code === code));
   /** @param {(typeof OVERRIDES)[number][1]} name */
   const repeat = (name) => (close(), reportFailure(reviewRestore({ ...request, [name]: true }, changed)));
+  const name = quoted(`${dryRun.bucket}/${dryRun.prefix}`);
   const cancel = () => (void stop(), close());
   const isReady = restore.state === "done" ? restore.restored + restore.deleted > 0 : skips;
   return h(
     Dialog,
     { title: titleOf(dryRun), action: t("restore"), isDanger: true, isWide: true, isReady, run, close: cancel },
-    h(
-      "p",
-      null,
-      t("pitr.question", { name: quoted(`${dryRun.bucket}/${dryRun.prefix}`), time: formatFullTime(new Date(dryRun.at)) }),
-    ),
+    h("p", null, t(dryRun.key ? "pitr.question.key" : "pitr.question", { name, time: formatFullTime(new Date(dryRun.at)) })),
     request.snapshot
       ? !request.allow_data_loss && h("p", null, t("snapshot.restore.undo"))
       : h("p", { class: restore.exact ? "" : "quiet" }, t(restore.exact ? "pitr.exact" : "pitr.inexact")),

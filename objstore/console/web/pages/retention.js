@@ -9,6 +9,7 @@ import { showCurrent } from "../parts/page.js";
 import { h, useState } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { BYPASS } from "./bypass.js";
 
 /** @typedef {import("../object_lock.js").Location} Location */
 /** @typedef {import("../object_lock.js").Mode} Mode */
@@ -16,6 +17,17 @@ import { t } from "../texts.js";
 
 /** @param {Retention} retention */
 const isActive = ({ mode, until }) => mode !== "" && new Date(until) > new Date();
+
+/**
+ * Return why nobody can delete a version now, or "" if Object Lock allows it, possibly with a bypass.
+ *
+ * @param {import("../object_lock.js").Protection} protection
+ */
+export function lockText({ retention, hasHold }) {
+  if (retention?.mode === "COMPLIANCE" && isActive(retention))
+    return t("compliance.version", { time: formatDeadline(new Date(retention.until)) });
+  return hasHold ? t("hold.place.about") : "";
+}
 
 /** @param {{mode: Mode, onChange: (mode: Mode) => void, isFixed?: boolean}} props */
 export function ModeChoice({ mode, onChange, isFixed = false }) {
@@ -47,9 +59,9 @@ export const ComplianceConsent = ({ warning, subject, confirmed, setConfirmed })
 /**
  * The Object Lock section of the object page. It is absent in buckets without Object Lock.
  *
- * @param {{location: Location}} props
+ * @param {{location: Location, can: import("../permissions.js").Can}} props
  */
-export function Protection({ location }) {
+export function Protection({ location, can }) {
   const loaded = useLoaded((signal) => readProtection(location, signal), [location.bucket, location.key, location.version]);
   if (!loaded.data && !loaded.error) return null;
   const { reload } = loaded;
@@ -59,7 +71,8 @@ export function Protection({ location }) {
     h("h2", null, t("lock")),
     showCurrent(loaded, (protection) => {
       const { retention, hasHold } = protection ?? {};
-      const editRetention = retention && (() => openDialog((close) => h(RetentionForm, { location, retention, reload, close })));
+      const form = { location, mayBypass: can(BYPASS), reload };
+      const editRetention = retention && (() => openDialog((close) => h(RetentionForm, { ...form, retention, close })));
       const editHold = () => openDialog((close) => h(HoldQuestion, { location, isOn: !hasHold, reload, close }));
       return h(
         "dl",
@@ -68,13 +81,13 @@ export function Protection({ location }) {
           name: t("retention"),
           value: retention ? retentionText(retention) : t("error.needs", { action: "s3:GetObjectRetention" }),
           label: t("retention.change"),
-          edit: editRetention,
+          edit: can("s3:PutObjectRetention") ? editRetention : undefined,
         }),
         h(Row, {
           name: t("hold"),
           value: hasHold === undefined ? t("error.needs", { action: "s3:GetObjectLegalHold" }) : t(hasHold ? "hold.on" : "none"),
           label: t(hasHold ? "hold.remove" : "hold.place"),
-          edit: hasHold === undefined ? undefined : editHold,
+          edit: hasHold === undefined || !can("s3:PutObjectLegalHold") ? undefined : editHold,
         }),
       );
     }),
@@ -109,8 +122,8 @@ function HoldQuestion({ location, isOn, reload, close }) {
   );
 }
 
-/** @param {{location: Location, retention: Retention, reload: () => Promise<void>, close: () => void}} props */
-function RetentionForm({ location, retention, reload, close }) {
+/** @param {{location: Location, retention: Retention, mayBypass: boolean, reload: () => Promise<void>, close: () => void}} props */
+function RetentionForm({ location, retention, mayBypass, reload, close }) {
   /** @type {Retention} */
   const before = isActive(retention) ? retention : { mode: "", until: "" };
   const loadedTime = before.mode ? formatTimeField(new Date(before.until)) : "";
@@ -134,7 +147,10 @@ function RetentionForm({ location, retention, reload, close }) {
     { title: t("retention.change"), action: t("save"), isDanger: needsBypass || needsConsent, isReady, isUnchanged, close, run },
     h(ModeChoice, { mode, onChange: setMode, isFixed }),
     mode && h(Field, { label: t("retention.date"), value: typed, onInput: setTyped, type: "datetime-local", problem }),
-    needsBypass && h(Switch, { label: t("bypass"), hint: t("bypass.retention"), checked: bypasses, onChange: setBypasses }),
+    needsBypass &&
+      (mayBypass
+        ? h(Switch, { label: t("bypass"), hint: t("bypass.retention"), checked: bypasses, onChange: setBypasses })
+        : h("p", { class: "note warn" }, t("bypass.denied"))),
     needsConsent &&
       h(ComplianceConsent, {
         warning: t("compliance.version", { time: formatDeadline(until) }),

@@ -1,8 +1,9 @@
 // The settings of a bucket, each with a sentence that says what holds now.
 
 import { listBuckets } from "../admin.js";
-import { readCors, readQuota, writeQuota, writeVersioning } from "../bucket_settings.js";
+import { readCors, readQuota, serverDefaults, writeQuota, writeVersioning } from "../bucket_settings.js";
 import { copyCommand, versioningCommand } from "../commands.js";
+import { readConfiguration } from "../configurations.js";
 import { formatBytes } from "../format.js";
 import { readLock } from "../object_lock.js";
 import { Button } from "../parts/button.js";
@@ -10,15 +11,17 @@ import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { Name } from "../parts/name.js";
-import { Heading, showCurrent } from "../parts/page.js";
+import { Heading } from "../parts/page.js";
 import { Section } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
+import { useAllowed } from "../permissions.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { readVersioning } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
 import { t, textOr } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 import { Access } from "./bucket_access.js";
 import { openBucketDeletion } from "./bucket_deletion.js";
 import { BucketEncryption } from "./bucket_encryption.js";
@@ -26,11 +29,13 @@ import { BucketLock } from "./bucket_lock.js";
 import { Restores, RestoreWindow } from "./bucket_restore.js";
 import { Deliveries, FeedRetention, LiveChanges } from "./change_feed.js";
 import { CorsEditor } from "./cors.js";
+import { Deletions } from "./deletions.js";
 import { Lifecycle } from "./lifecycle.js";
 import { Notifications } from "./notifications.js";
 import { removeObjects } from "./object_deletion.js";
 import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
+import { isFinal, Kept, useRecovery } from "./recovery.js";
 import { Replication, ReplicationStatus } from "./replication.js";
 import { Inventory, Logging } from "./reports.js";
 import { SnapshotSchedules } from "./snapshot_schedules.js";
@@ -38,8 +43,17 @@ import { Snapshots } from "./snapshots.js";
 import { Website } from "./website.js";
 
 const GIB = 2 ** 30;
+const BUCKET_ACTIONS = [
+  ...["s3:ListBucket", "s3:ListBucketVersions", "s3:DeleteBucket", "s3:PutBucketPolicy", "s3:PutBucketVersioning"],
+  ...["s3:PutBucketObjectLockConfiguration", "s3:PutLifecycleConfiguration", "s3:PutEncryptionConfiguration"],
+  ...["s3:PutBucketCORS", "s3:PutBucketNotification", "s3:PutReplicationConfiguration", "s3:PutBucketWebsite"],
+  ...["s3:DeleteBucketWebsite", "s3:PutBucketLogging", "s3:PutInventoryConfiguration", "s3:CreateBucketSnapshot"],
+  ...["s3:DeleteBucketSnapshot", "objstore:ManageChangeFeed"],
+];
+const OBJECT_ACTIONS = ["s3:GetObjectVersion", "s3:PutObject", "s3:DeleteObjectVersion", "s3:AbortMultipartUpload"];
 
-/** @typedef {(props: {bucket: string}) => import("../preact.js").ComponentChildren} Content */
+/** @typedef {import("./allowed.js").SectionProps} SectionProps */
+/** @typedef {(props: SectionProps & {prefix: string}) => import("../preact.js").ComponentChildren} Content */
 
 /** @type {Record<string, [import("../texts.js").TextKey, Content][]>} The sections of each tab but the first. */
 const TABS = {
@@ -61,6 +75,7 @@ const TABS = {
   ],
   restore: [
     ["window", RestoreWindow],
+    ["deletions", Deletions],
     ["pitr", Restores],
   ],
   website: [["website", Website]],
@@ -73,6 +88,11 @@ const TABS = {
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket, query } }) {
   const tab = Object.hasOwn(TABS, query.tab) ? query.tab : "";
+  const { prefix = "" } = query;
+  const onBucket = useAllowed(bucket, {}, BUCKET_ACTIONS);
+  const onObjects = useAllowed(bucket, { prefix }, OBJECT_ACTIONS);
+  /** @type {import("../permissions.js").Can} */
+  const can = (...actions) => actions.every((action) => (OBJECT_ACTIONS.includes(action) ? onObjects : onBucket)(action));
   const link = (/** @type {string} */ name) =>
     h(
       "a",
@@ -88,22 +108,24 @@ export function Page({ place: { bucket, query } }) {
     h(
       "div",
       { class: "settings", key: `${bucket}/${tab}` },
-      tab ? TABS[tab].map(([title, content]) => h(Section, { title: t(title) }, h(content, { bucket }))) : h(General, { bucket }),
+      tab
+        ? TABS[tab].map(([title, content]) => h(Section, { title: t(title) }, h(content, { bucket, can, prefix })))
+        : h(General, { bucket, can }),
     ),
   );
 }
 
-/** @param {{bucket: string}} props */
-function General({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+function General({ bucket, can }) {
   const { user } = useSession() ?? {};
   return [
-    h(Section, { title: t("access") }, h(Access, { bucket })),
-    h(VersionsAndLock, { bucket }),
-    h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket })),
-    h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket })),
+    h(Section, { title: t("access") }, h(Access, { bucket, can })),
+    h(VersionsAndLock, { bucket, can }),
+    h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket, can })),
+    h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket, can })),
     h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
-    h(Cors, { bucket }),
-    h(Contents, { bucket }),
+    h(Cors, { bucket, can }),
+    h(Contents, { bucket, can }),
   ];
 }
 
@@ -128,45 +150,46 @@ async function change(action, done, reload, command) {
 /**
  * Object Lock requires versioning, so each of the two sections needs the other's state.
  *
- * @param {{bucket: string}} props
+ * @param {SectionProps} props
  */
-function VersionsAndLock({ bucket }) {
+function VersionsAndLock({ bucket, can }) {
   const versioning = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
   const loaded = useLoaded((signal) => readLock(bucket, signal), [bucket]);
   return [
-    h(Versions, { bucket, loaded: versioning, hasLock: Boolean(loaded.data) }),
+    h(Versions, { bucket, can, loaded: versioning, hasLock: Boolean(loaded.data) }),
     h(
       Section,
       { title: t("lock") },
-      showCurrent(loaded, (lock) => h(BucketLock, { bucket, lock, versioning: versioning.data, reload: loaded.reload })),
+      showSetting(loaded, (lock) => h(BucketLock, { bucket, can, lock, versioning: versioning.data, reload: loaded.reload })),
     ),
   ];
 }
 
 /**
- * @param {{bucket: string, loaded: import("../state/loading.js").Loaded<"Off" | "Enabled" | "Suspended">,
+ * @param {SectionProps & {loaded: import("../state/loading.js").Loaded<"Off" | "Enabled" | "Suspended">,
  *   hasLock: boolean}} props
  */
-function Versions({ bucket, loaded, hasLock }) {
+function Versions({ bucket, can, loaded, hasLock }) {
+  const recovery = useRecovery(bucket);
+  const mayChange = can("s3:PutBucketVersioning");
+  const readReplication = async (/** @type {AbortSignal} */ signal) =>
+    mayChange && loaded.data === "Enabled" && (await readConfiguration(bucket, "replication", signal)).children.length > 0;
+  const isReplicated = useLoaded(readReplication, [bucket, mayChange, loaded.data]).data;
   return h(
     Section,
     { title: t("versioning") },
-    showCurrent(loaded, (status) => {
+    showSetting(loaded, (status) => {
       const isOn = status === "Enabled";
       const next = isOn ? "Suspended" : "Enabled";
       const set = () => writeVersioning(bucket, next);
-      const about = h("p", null, t(`versioning.${status}.about`));
-      if (hasLock) return [about, h("p", { class: "quiet" }, t("versioning.locked"))];
+      const onClick = () =>
+        void change(set, t(isOn ? "versions.stopped" : "versions.started"), loaded.reload, versioningCommand(bucket, next));
       return [
-        about,
-        h(
-          Button,
-          {
-            onClick: () =>
-              void change(set, t(isOn ? "versions.stopped" : "versions.started"), loaded.reload, versioningCommand(bucket, next)),
-          },
-          t(isOn ? "versions.stop" : "versions.start"),
-        ),
+        h("p", null, t(status === "Off" && !isFinal(recovery) ? "versioning.Off.kept" : `versioning.${status}.about`)),
+        (!isOn || Boolean(recovery?.seconds)) && h(Kept, { recovery }),
+        hasLock || isReplicated
+          ? h("p", { class: "quiet" }, t(hasLock ? "versioning.locked" : "versioning.replicated"))
+          : ifAllowed(can, ["s3:PutBucketVersioning"], h(Button, { onClick }, t(isOn ? "versions.stop" : "versions.start"))),
       ];
     }),
   );
@@ -178,7 +201,7 @@ function QuotaSection({ bucket, mayChange }) {
   return h(
     Section,
     { title: t("quota") },
-    showCurrent(loaded, (quota) => {
+    showSetting(loaded, (quota) => {
       const { bytes, objects } = quota;
       const limits = [bytes !== null && formatBytes(bytes), objects !== null && t("objects.count", { count: objects })].filter(
         Boolean,
@@ -218,14 +241,16 @@ function QuotaForm({ bucket, quota, close, reload }) {
   );
 }
 
-/** @param {{bucket: string}} props */
-function Cors({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+function Cors({ bucket, can }) {
   const loaded = useLoaded((signal) => readCors(bucket, signal), [bucket]);
+  const edit = (/** @type {import("../bucket_settings.js").CorsRule[]} */ rules) =>
+    openDialog((close) => h(CorsEditor, { bucket, rules, close, reload: loaded.reload }));
   return h(
     Section,
     { title: t("cors") },
-    showCurrent(loaded, (rules) => [
-      h("p", null, rules.length ? t("cors.some") : t("cors.none")),
+    showSetting(loaded, (rules) => [
+      h("p", null, rules.length ? t("cors.some") : defaultCorsText()),
       rules.length > 0 &&
         h(
           "ul",
@@ -234,17 +259,21 @@ function Cors({ bucket }) {
             h("li", { key: at }, h(Name, null, origins.join(", ")), `: ${methods.join(", ")}`),
           ),
         ),
-      h(
-        Button,
-        { onClick: () => openDialog((close) => h(CorsEditor, { bucket, rules, close, reload: loaded.reload })) },
-        t("cors.change"),
-      ),
+      ifAllowed(can, ["s3:PutBucketCORS"], h(Button, { onClick: () => edit(rules) }, t("cors.change"))),
     ]),
   );
 }
 
-/** @param {{bucket: string}} props */
-function Contents({ bucket }) {
+/** The server's default origins apply to a bucket without rules. */
+function defaultCorsText() {
+  const { default_cors_origins: origins } = serverDefaults();
+  if (!origins) return t("cors.unknown");
+  if (origins.includes("*")) return t("cors.default-all");
+  return origins.length ? t("cors.default", { names: origins.join(", ") }) : t("cors.none");
+}
+
+/** @param {import("./allowed.js").SectionProps} props */
+function Contents({ bucket, can }) {
   const loaded = useLoaded(
     async (signal) => (await listBuckets({ prefix: bucket, limit: 1 }, signal)).buckets.find(({ name }) => name === bucket),
     [bucket],
@@ -254,22 +283,24 @@ function Contents({ bucket }) {
     h(
       Section,
       { title: t("uploads"), key: "uploads" },
-      h(OpenUploads, { bucket, bytes: row?.upload_bytes ?? null, changed: loaded.reload }),
+      h(OpenUploads, { bucket, can, bytes: row?.upload_bytes ?? null, changed: loaded.reload }),
     ),
-    row && h(Section, { title: t("delete"), key: "delete" }, h(Deletion, { row, changed: loaded.reload })),
+    row && h(Section, { title: t("delete"), key: "delete" }, h(Deletion, { row, can, changed: loaded.reload })),
   ];
 }
 
-/** @param {{row: Api.Bucket, changed: () => Promise<void>}} props */
-function Deletion({ row, changed }) {
+/** @param {{row: Api.Bucket, can: SectionProps["can"], changed: () => Promise<void>}} props */
+function Deletion({ row, can, changed }) {
   const [objects, versions] = [row.objects ?? 0, row.versions ?? 0];
+  const isEmpty = objects + versions === 0;
+  const toEmpty = isEmpty ? [] : ["s3:ListBucketVersions", "s3:DeleteObjectVersion"];
   const clear = () => removeObjects(row.name, { keys: [], folders: [""] }, changed, { withVersions: true });
   const remove = () => openBucketDeletion(row, (isDeleted) => (isDeleted ? go(href("buckets")) : changed()));
   return [
     h(
       "p",
       null,
-      t("bucket.holds", { count: objects, size: formatBytes(row.bytes ?? 0) }),
+      t(row.objects === null ? "bucket.holds.unknown" : "bucket.holds", { count: objects, size: formatBytes(row.bytes ?? 0) }),
       versions > objects && ` ${t("bucket.holds-old", { count: versions - objects })}`,
       row.snapshot_bytes ? ` ${t("snapshot.usage", { size: formatBytes(row.snapshot_bytes) })}` : null,
       row.shared_bytes ? ` ${t("quota.shared", { size: formatBytes(row.shared_bytes) })}` : null,
@@ -277,8 +308,8 @@ function Deletion({ row, changed }) {
     h(
       "div",
       { class: "actions" },
-      objects + versions > 0 && h(Button, { onClick: () => void clear() }, t("bucket.clear")),
-      h(Button, { icon: "trash", onClick: remove }, t("bucket.delete")),
+      !isEmpty && can(...toEmpty) && h(Button, { onClick: () => void clear() }, t("bucket.clear")),
+      ifAllowed(can, ["s3:DeleteBucket", ...toEmpty], h(Button, { icon: "trash", onClick: remove }, t("bucket.delete"))),
     ),
   ];
 }

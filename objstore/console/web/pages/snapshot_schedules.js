@@ -4,31 +4,32 @@ import { formatDuration, formatFullTime, formatNumber, quoted } from "../format.
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
-import { showCurrent } from "../parts/page.js";
 import { confirm, Item, ItemList, Properties } from "../parts/settings.js";
 import { h, useState } from "../preact.js";
 import { listSchedules, removeSchedule, writeSchedule } from "../snapshots.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
+import { ifAllowed, showSetting } from "./allowed.js";
 
-/** @typedef {{bucket: string, all: Api.SnapshotSchedule[], changed: () => Promise<void>}} Shared */
+/** @typedef {{bucket: string, all: Api.SnapshotSchedule[], changed: () => Promise<void>, mayChange: boolean}} Shared */
 
 const REFRESH_MS = 5000;
 const PERIODS_S = [15, 60, 6 * 60, 24 * 60, 7 * 24 * 60].map((minutes) => minutes * 60);
+const TO_CHANGE = ["s3:CreateBucketSnapshot", "s3:DeleteBucketSnapshot"];
 const KINDS = /** @type {const} */ ({ active: "good", failing: "bad", paused: "warn" });
 
-/** @param {{bucket: string}} props */
-export function SnapshotSchedules({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function SnapshotSchedules({ bucket, can }) {
   const loaded = useLoaded((signal) => listSchedules(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
-  return showCurrent(loaded, ({ schedules: all }) => {
-    const shared = { bucket, all, changed: loaded.reload };
+  return showSetting(loaded, ({ schedules: all }) => {
+    const shared = { bucket, all, changed: loaded.reload, mayChange: can(...TO_CHANGE) };
     const add = () => openDialog((close) => h(ScheduleForm, { ...shared, close }));
     return h(
       ItemList,
       { none: t("schedule.none"), items: all.map((schedule) => h(ScheduleRow, { ...shared, schedule, key: schedule.name })) },
-      h(Button, { icon: "plus", onClick: add }, `${t("schedule.create")}…`),
+      ifAllowed(can, TO_CHANGE, h(Button, { icon: "plus", onClick: add }, `${t("schedule.create")}…`)),
     );
   });
 }
@@ -56,8 +57,8 @@ function ScheduleRow({ schedule, ...shared }) {
       name,
       state: { text: t(`schedule-state.${state}`), kind: KINDS[state] },
       actions: [
-        { text: `${t("schedule.edit")}…`, icon: "settings", run: edit },
-        { text: `${t("remove")}…`, icon: "trash", isDanger: true, run: remove },
+        shared.mayChange && { text: `${t("schedule.edit")}…`, icon: "settings", run: edit },
+        shared.mayChange && { text: `${t("remove")}…`, icon: "trash", isDanger: true, run: remove },
       ],
     },
     h(Properties, { rows }),

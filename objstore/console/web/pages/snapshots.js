@@ -6,43 +6,49 @@ import { Button } from "../parts/button.js";
 import { copy } from "../parts/clipboard.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
-import { showLoaded } from "../parts/page.js";
 import { confirm, Item, ItemList, Properties } from "../parts/settings.js";
+import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h, useState } from "../preact.js";
 import { createSnapshot, deleteSnapshot, listSnapshots, pinCredentials, snapshotName } from "../snapshots.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
+import { ifAllowed, showStatus } from "./allowed.js";
 import { reviewRestore } from "./restore_job.js";
 import { SnapshotBrowser, SnapshotComparison } from "./snapshot_contents.js";
 
 const REFRESH_MS = 5000;
 const DURATIONS_S = [1, 12, 24, 7 * 24, 30 * 24].map((hours) => hours * 3600);
 
-/** @param {{bucket: string}} props */
-export function Snapshots({ bucket }) {
+/** @param {import("./allowed.js").SectionProps} props */
+export function Snapshots({ bucket, can }) {
   const loaded = useLoaded((signal) => listSnapshots(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
   const changed = loaded.reload;
   const create = () => openDialog((close) => h(NewSnapshot, { bucket, changed, close }));
   return [
     h("p", null, t("snapshot.about")),
-    h(Button, { icon: "plus", onClick: create }, `${t("snapshot.create")}…`),
-    showLoaded(loaded, ({ snapshots, retained_bytes: bytes }) => {
+    ifAllowed(can, ["s3:CreateBucketSnapshot"], h(Button, { icon: "plus", onClick: create }, `${t("snapshot.create")}…`)),
+    showStatus(loaded, ({ snapshots, retained_bytes: bytes }) => {
       const all = [...snapshots].reverse();
       return [
         bytes > 0 && h("p", { class: "quiet" }, t("snapshot.usage", { size: formatBytes(bytes) })),
         h(ItemList, {
           none: t("snapshot.none"),
-          items: all.map((snapshot) => h(SnapshotRow, { bucket, snapshot, all, changed, key: snapshot.id })),
+          items: all.map((snapshot) => h(SnapshotRow, { bucket, can, snapshot, all, changed, key: snapshot.id })),
         }),
       ];
     }),
   ];
 }
 
-/** @param {{bucket: string, snapshot: Api.BucketSnapshot, all: Api.BucketSnapshot[], changed: () => Promise<void>}} props */
-function SnapshotRow({ bucket, snapshot, all, changed }) {
+/**
+ * @param {import("./allowed.js").SectionProps & {snapshot: Api.BucketSnapshot, all: Api.BucketSnapshot[],
+ *   changed: () => Promise<void>}} props
+ */
+function SnapshotRow({ bucket, can, snapshot, all, changed }) {
+  const mayList = can("s3:ListBucket", "s3:ListBucketVersions");
+  const mayRestore = can("s3:CreateBucketSnapshot", ...TO_COPY_VERSIONS);
   const { id, created, objects, bytes, retained_bytes: retained } = snapshot;
   const name = snapshotName(snapshot);
   const browse = () => openDialog((close) => h(SnapshotBrowser, { bucket, snapshot, close }));
@@ -67,11 +73,11 @@ function SnapshotRow({ bucket, snapshot, all, changed }) {
     {
       name,
       actions: [
-        { text: t("snapshot.browse"), icon: "folder", run: browse },
-        { text: t("snapshot.compare"), icon: "search", run: compare },
+        mayList && { text: t("snapshot.browse"), icon: "folder", run: browse },
+        mayList && { text: t("snapshot.compare"), icon: "search", run: compare },
         { text: `${t("snapshot.credentials")}…`, icon: "key", run: pin },
-        { text: `${t("restore")}…`, icon: "restore", run: restore },
-        { text: `${t("delete")}…`, icon: "trash", isDanger: true, run: remove },
+        mayRestore && { text: `${t("restore")}…`, icon: "restore", run: restore },
+        can("s3:DeleteBucketSnapshot") && { text: `${t("delete")}…`, icon: "trash", isDanger: true, run: remove },
       ],
     },
     h(Properties, { rows }),

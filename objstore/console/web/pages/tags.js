@@ -13,8 +13,11 @@ const TAGS_MAX = 10;
 
 /** @typedef {[string, string]} Tag */
 
-/** @param {{tags: Tag[], bucket: string, keyName: string, version?: string, changed: () => Promise<void>}} props */
-export function Tags({ tags, bucket, keyName, version, changed }) {
+/**
+ * @param {{tags: Tag[], bucket: string, keyName: string, version?: string, mayEdit: boolean,
+ *   changed: () => Promise<void>}} props
+ */
+export function Tags({ tags, bucket, keyName, version, mayEdit, changed }) {
   const save = async (/** @type {Tag[]} */ next) => {
     await writeTags(bucket, keyName, next, version);
     await changed();
@@ -28,15 +31,17 @@ export function Tags({ tags, bucket, keyName, version, changed }) {
         { class: "tags" },
         tags.map(([name, value]) => h("li", { class: "chip", key: name }, h(Name, null, value ? `${name}: ${value}` : name))),
       ),
-    h(
-      Button,
-      {
-        kind: "quiet",
-        icon: tags.length ? "settings" : "plus",
-        onClick: () => openDialog((close) => h(Editor, { tags, save, close })),
-      },
-      t(tags.length ? "tags.change" : "tags.add"),
-    ),
+    mayEdit
+      ? h(
+          Button,
+          {
+            kind: "quiet",
+            icon: tags.length ? "settings" : "plus",
+            onClick: () => openDialog((close) => h(Editor, { tags, save, close })),
+          },
+          t(tags.length ? "tags.change" : "tags.add"),
+        )
+      : !tags.length && h("p", { class: "quiet" }, t("none")),
   );
 }
 

@@ -20,10 +20,10 @@ const sendTo = (bucket, folder, files) => addFiles(files.map(({ path, file }) =>
 /**
  * A page that takes what is dropped on it, and is read again when files have arrived in its folder.
  *
- * @param {{bucket: string, folder: string, changed: () => Promise<void>,
+ * @param {{bucket: string, folder: string, mayWrite: boolean, changed: () => Promise<void>,
  *   children?: import("../preact.js").ComponentChildren}} props
  */
-export function DropZone({ bucket, folder, changed, children }) {
+export function DropZone({ bucket, folder, mayWrite, changed, children }) {
   const [isOver, setOver] = useState(false);
   const depth = useRef(0);
   const timer = useRef(/** @type {number | undefined} */ (undefined));
@@ -49,13 +49,14 @@ export function DropZone({ bucket, folder, changed, children }) {
     event.preventDefault();
     depth.current = 0;
     setOver(false);
-    if (event.dataTransfer) sendTo(bucket, folder, await droppedFiles(event.dataTransfer));
+    if (mayWrite && event.dataTransfer) sendTo(bucket, folder, await droppedFiles(event.dataTransfer));
   };
+  const hint = mayWrite ? t("drop", { name: quoted(folder || bucket) }) : t("error.needs", { action: "s3:PutObject" });
   return h(
     "div",
     { class: "page drop-zone", onDragEnter: move(1), onDragOver: move(0), onDragLeave: move(-1), onDrop },
     children,
-    isOver && h("div", { class: "drop-hint" }, h(Icon, { name: "upload" }), t("drop", { name: quoted(folder || bucket) })),
+    isOver && h("div", { class: "drop-hint" }, h(Icon, { name: mayWrite ? "upload" : "deny" }), hint),
   );
 }
 

@@ -2,10 +2,12 @@
 
 import { deleteVersions } from "../deletion.js";
 import { formatBytes, formatFullTime, formatTime, quoted } from "../format.js";
+import { readProtection } from "../object_lock.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Menu } from "../parts/menu.js";
 import { say } from "../parts/toast.js";
+import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h } from "../preact.js";
 import { restoreVersion } from "../past.js";
 import { href } from "../router.js";
@@ -14,9 +16,12 @@ import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { useBypass } from "./bypass.js";
 import { downloadAction } from "./download.js";
-import { confirmRestore } from "./restore.js";
+import { folderOf, isFinal, Kept, useRecovery } from "./recovery.js";
+import { canUndelete, confirmRestore, restoreDeleted } from "./restore.js";
+import { lockText } from "./retention.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
+/** @typedef {import("../permissions.js").Can} Can */
 
 /**
  * @param {string} bucket
@@ -35,11 +40,12 @@ async function versionsOf(bucket, key, signal) {
   }
 }
 
-/** @param {{bucket: string, keyName: string, shown?: string, changed: () => Promise<void>}} props */
-export function Versions({ bucket, keyName, shown, changed }) {
+/** @param {{bucket: string, keyName: string, shown?: string, can: Can, changed: () => Promise<void>}} props */
+export function Versions({ bucket, keyName, shown, can, changed }) {
   const { data = [], reload } = useLoaded((signal) => versionsOf(bucket, keyName, signal), [bucket, keyName]);
   // A single version is listed only on its own page, which has no other way to delete it.
   if (data.length < (shown ? 1 : 2)) return null;
+  const hasContent = data.some(({ isMarker }) => !isMarker);
   const refresh = () => Promise.all([reload(), changed()]);
   const act = async (/** @type {() => Promise<unknown>} */ action, /** @type {string} */ done) => {
     try {
@@ -73,31 +79,42 @@ export function Versions({ bucket, keyName, shown, changed }) {
       h(
         "tbody",
         null,
-        data.map((entry) => h(Row, { bucket, entry, isShown: entry.version === shown, act, refresh, key: entry.version })),
+        data.map((entry) =>
+          h(Row, { bucket, entry, isShown: entry.version === shown, hasContent, can, act, refresh, key: entry.version }),
+        ),
       ),
     ),
   );
 }
 
 /**
- * @param {{bucket: string, entry: Entry, isShown: boolean, act: (action: () => Promise<unknown>,
+ * @param {{bucket: string, entry: Entry, isShown: boolean, hasContent: boolean, can: Can, act: (action: () => Promise<unknown>,
  *   done: string) => Promise<void>, refresh: () => Promise<unknown>}} props
  */
-function Row({ bucket, entry, isShown, act, refresh }) {
+function Row({ bucket, entry, isShown, hasContent, can, act, refresh }) {
   const { key, version = "", modified, size, isMarker, isLatest } = entry;
-  const remove = () => deleteVersions(bucket, [{ key, version }]);
   const restored = t("restored", { name: quoted(key) });
   const restore = () =>
-    isMarker ? act(remove, restored) : confirmRestore(bucket, key, () => act(() => restoreVersion(bucket, entry), restored));
+    isMarker
+      ? restoreDeleted(bucket, key, refresh)
+      : confirmRestore(bucket, key, () => act(() => restoreVersion(bucket, entry), restored));
+  const mayRestore = isMarker ? isLatest && hasContent && canUndelete(can) : !isLatest && can(...TO_COPY_VERSIONS);
+  const mayRead = !isMarker && can("s3:GetObjectVersion");
   const time = formatTime(modified);
   const askFirst = () => openDialog((close) => h(DeleteQuestion, { bucket, entry, refresh, close }));
+  /** @type {Parameters<typeof Menu>[0]["actions"]} */
+  const actions = [
+    mayRead && downloadAction(bucket, key, version),
+    mayRestore && { text: t("version.restore"), icon: "restore", run: () => void restore() },
+    can("s3:DeleteObjectVersion") && { text: t("version.delete"), icon: "trash", isDanger: true, run: askFirst },
+  ];
   return h(
     "tr",
     { class: isShown ? "chosen" : "" },
     h(
       "th",
       { scope: "row" },
-      isMarker
+      !mayRead
         ? h("span", { title: formatFullTime(modified) }, time)
         : h("a", { href: href("object", bucket, key, { version }), title: formatFullTime(modified) }, time),
       isLatest && h("span", { class: "state" }, t("current")),
@@ -105,28 +122,18 @@ function Row({ bucket, entry, isShown, act, refresh }) {
     ),
     h("td", { class: "number" }, isMarker ? "" : formatBytes(size)),
     h("td", { class: "wide-only code" }, version),
-    h(
-      "td",
-      { class: "tools" },
-      h(Menu, {
-        label: t("actions-for", { name: time }),
-        actions: [
-          !isMarker && downloadAction(bucket, key, version),
-          isMarker === isLatest && {
-            text: t("version.restore"),
-            icon: "restore",
-            run: () => void restore(),
-          },
-          { text: t("version.delete"), icon: "trash", isDanger: true, run: askFirst },
-        ],
-      }),
-    ),
+    h("td", { class: "tools" }, actions.some(Boolean) && h(Menu, { label: t("actions-for", { name: time }), actions })),
   );
 }
 
 /** @param {{bucket: string, entry: Entry, refresh: () => Promise<unknown>, close: () => void}} props */
-function DeleteQuestion({ bucket, entry: { key, version, modified }, refresh, close }) {
-  const bypass = useBypass();
+function DeleteQuestion({ bucket, entry: { key, version, modified, isMarker }, refresh, close }) {
+  const bypass = useBypass(bucket, { key }, false);
+  const recovery = useRecovery(bucket, folderOf(key));
+  const lock = useLoaded(async (signal) => (isMarker ? null : readProtection({ bucket, key, version }, signal)), []).data;
+  const locked = lock ? lockText(lock) : "";
+  const what = `${quoted(key)}, ${formatTime(modified)}`;
+  const effect = isMarker ? "delete.marker" : isFinal(recovery) ? "delete.for-good" : "delete.what";
   const run = async () => {
     await bypass.attempt((how) => deleteVersions(bucket, [{ key, version }], how));
     say(t("version.deleted"));
@@ -134,8 +141,10 @@ function DeleteQuestion({ bucket, entry: { key, version, modified }, refresh, cl
   };
   return h(
     Dialog,
-    { title: t("version.delete"), action: t("delete"), isDanger: true, close, run },
-    h("p", null, t("delete.for-good", { what: `${quoted(key)}, ${formatTime(modified)}` })),
+    { title: t("version.delete"), action: t("delete"), isDanger: true, isReady: !locked, close, run },
+    locked
+      ? h("p", { class: "note warn" }, locked)
+      : [h("p", null, t(effect, { what })), !isMarker && h(Kept, { recovery, close })],
     bypass.controls,
   );
 }

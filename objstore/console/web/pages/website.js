@@ -51,8 +51,8 @@ function websiteUrl(bucket) {
   return `${protocol}//${host}${port && `:${port}`}/`;
 }
 
-/** @param {{bucket: string}} props */
-export const Website = ({ bucket }) =>
+/** @param {import("./allowed.js").SectionProps} props */
+export const Website = ({ bucket, can }) =>
   h(Configuration, {
     bucket,
     kind: "website",
@@ -66,7 +66,7 @@ export const Website = ({ bucket }) =>
         url &&
           root.children.length > 0 &&
           h("p", null, h("a", { href: url, target: "_blank", rel: "noreferrer" }, url), " ", t("website.public")),
-        h(Toggled, { kind: "website", root, template: TEMPLATE, fields, save, more }),
+        h(Toggled, { kind: "website", root, template: TEMPLATE, fields, save, more, can }),
       ];
     },
   });
