@@ -99,10 +99,11 @@ class ViewRoute:
             raise ConsoleError(415, "NoPreview", "No preview is available for this content type.")
         shown = [
             SANDBOX,
-            AS_STORED,
             (b"Cache-Control", b"no-store"),
             (b"Content-Disposition", attachment(key, "inline")),
         ]
+        if request.method == "HEAD" or "range" in request.headers:
+            shown.append(AS_STORED)  # A browser cannot decode a part of a compressed stream.
         if kind is not None and head[0]["status"] < 300:
             shown.append((b"Content-Type", kind))
         send = with_headers(send, shown)

@@ -288,10 +288,9 @@ def test_snapshots_are_browsed_compared_restored_and_deleted(go, console, s3, bu
 
     go(f"settings/{bucket}").get_by_text(text("snapshot.usage", size="6 B")).wait_for()
     control(page, "bucket.delete").click()
-    submit(page, "type-name", bucket)
     dialog(page).get_by_text(text("bucket.delete.snapshots")).wait_for()
-    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 2
-    finish(page, "cancel")
+    assert control(dialog(page), "delete").count() == 0
+    finish(page, "close")
 
     control(page, "tab.snapshots").click()
     choose(page, "first", "restore")

@@ -281,17 +281,21 @@ def test_missing_permissions_and_an_unfinished_upgrade(stranger, console, s3, bu
     for action in ("s3:GetLifecycleConfiguration", "s3:GetEncryptionConfiguration"):
         stranger.get_by_text(text("error.needs", action=action)).wait_for()
     assert control(stranger, "nav.master-keys").or_(control(stranger, "nav.scrub")).count() == 0
-    stranger.get_by_role("button", name=text("lock.enable")).click()
-    submit(stranger, "type-name", bucket)
-    needs = text("error.needs", action="s3:PutBucketObjectLockConfiguration")
-    dialog(stranger).get_by_text(needs).wait_for()
+    needed = "s3:PutBucketObjectLockConfiguration"
+    stranger.get_by_text(text("needs-to-change", action=needed)).wait_for()
+    enable = stranger.get_by_role("button", name=text("lock.enable"))
+    assert enable.count() == 0
 
+    document = policy(allow([*actions, needed], f"arn:aws:s3:::{bucket}"))
+    iam.put_user_policy(UserName=bucket, PolicyName="read", PolicyDocument=document)
+    stranger.reload()
+    enable.click()
     refusal = "<Error><Code>UpgradeIncomplete</Code><Message>Outdated: node-3</Message></Error>"
     stranger.route(
         "**/s3/*?object-lock",
         lambda route: route.fulfill(status=409, content_type="application/xml", body=refusal),
     )
-    control(dialog(stranger), "lock.enable").click()
+    submit(stranger, "type-name", bucket)
     dialog(stranger).get_by_text("node-3").wait_for()
 
 

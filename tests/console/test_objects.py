@@ -7,7 +7,7 @@ import zipfile
 from email.utils import parsedate_to_datetime
 from urllib.parse import quote
 
-from tests.console.controls import restore_after_dry_run, text, wait_for_rows
+from tests.console.controls import control, restore_after_dry_run, text, wait_for_rows
 
 KEY_PRESSES_MAX = 60
 ODD_KEYS = (
@@ -294,3 +294,12 @@ def test_a_command_is_safe_to_paste(go, bucket):
         [modules, key],
     )
     assert shlex.split(command)[3:] == ["s3", "cp", f"s3://box/{key}", "it's `me`; -x"]
+
+
+def test_the_name_search_is_offered_beside_prefix_matches(go, s3, bucket):
+    for key in ("invoice-template.txt", "mail/plumber-invoice.pdf"):
+        s3.put_object(Bucket=bucket, Key=key)
+    page = go(f"browse/{bucket}/?find=invoice")
+    wait_for_rows(page, ["invoice-template.txt"])
+    control(page, "search-everywhere").click()
+    wait_for_rows(page, ["invoice-template.txt", "mail/plumber-invoice.pdf"])

@@ -20,14 +20,15 @@ const KEPT_HEADERS = [
  *
  * @param {Location} source
  * @param {Location} target
- * @param {{mayReplace?: boolean}} [how]
+ * @param {{mayReplace?: boolean, dropsTags?: boolean}} [how]
  */
-export async function copyObject(source, target, { mayReplace = true } = {}) {
+export async function copyObject(source, target, { mayReplace = true, dropsTags = false } = {}) {
   const version = source.version ? `?versionId=${encodeURIComponent(source.version)}` : "";
   const grants = source.bucket === target.bucket ? await grantHeaders(source) : {};
   /** @type {Record<string, string>} */
   const headers = { ...grants, "x-amz-copy-source": `/${source.bucket}/${encodeURIComponent(source.key)}${version}` };
   if (!mayReplace) headers["If-None-Match"] = "*";
+  if (dropsTags) headers["x-amz-tagging-directive"] = "REPLACE";
   try {
     for (const [name, value] of await headObject(source.bucket, source.key, source.version)) {
       if (KEPT_HEADERS.includes(name)) headers[name] = value;
@@ -35,8 +36,8 @@ export async function copyObject(source, target, { mayReplace = true } = {}) {
     await send({ method: "PUT", path: address(target.bucket, target.key), headers });
   } catch (error) {
     if (!(error instanceof RequestError) || !["AccessDenied", "Status403"].includes(error.code)) throw error;
-    const message = await explainDenial(source, target, Object.keys(grants).length > 0).catch(() => "");
-    throw message ? new RequestError("CopyDenied", message, error) : error;
+    const cause = await explainDenial(source, target, Object.keys(grants).length > 0).catch(() => undefined);
+    throw cause ? new RequestError(cause.code, cause.message, error) : error;
   }
 }
 
@@ -84,7 +85,7 @@ async function grantHeaders({ bucket, key, version }) {
 }
 
 /**
- * Name the permissions that a denied copy lacks, which S3's error does not. Returns "" if the user has them all.
+ * Name the permissions that a denied copy lacks, which S3's error does not. Returns undefined if the user has them all.
  *
  * @param {Location} source
  * @param {Location} target
@@ -97,7 +98,8 @@ async function explainDenial(source, target, hasGrants) {
   const questions = [...required, ask(`${read}Tagging`, source), ask("s3:PutObjectTagging", target)];
   const answers = await mayI(questions);
   const missing = questions.filter((_, index) => !answers[index]);
-  if (!missing.length) return "";
-  if (required.includes(missing[0])) return t("error.needs", { action: missing[0].action });
-  return t("copy.needs-tagging", { actions: missing.map(({ action }) => action).join(", ") });
+  if (!missing.length) return undefined;
+  if (required.includes(missing[0])) return { code: "CopyDenied", message: t("error.needs", { action: missing[0].action }) };
+  const actions = missing.map(({ action }) => action).join(", ");
+  return { code: "TagsDenied", message: t("copy.needs-tagging", { actions }) };
 }

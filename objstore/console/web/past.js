@@ -1,9 +1,7 @@
 // What a bucket held at a moment: of each key the newest version that was there then, unless that is a delete marker.
 
-import { copyObject } from "./copying.js";
 import { listVersions } from "./s3.js";
 
-/** @typedef {import("./s3.js").Entry} Entry */
 /** @typedef {import("./s3.js").Listing} Listing */
 
 const PAGE_ROWS = 1000;
@@ -30,11 +28,3 @@ export async function* pagesAt(bucket, at, asked) {
     yield { folders: page.folders, objects: objects.filter(({ isMarker }) => !isMarker), next: after };
   }
 }
-
-/**
- * Make an old version the current one again.
- *
- * @param {string} bucket
- * @param {Entry} entry
- */
-export const restoreVersion = (bucket, { key, version }) => copyObject({ bucket, key, version }, { bucket, key });

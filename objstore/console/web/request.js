@@ -80,6 +80,8 @@ export function send({ method, path, headers = {}, body = null, needs, isBinary,
     request.open(method, path);
     request.setRequestHeader("X-Objstore-Console", "1");
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+    // The response has the object's own Cache-Control, which would let a browser answer from its cache.
+    if (method === "HEAD") request.setRequestHeader("Cache-Control", "no-cache");
     if (isBinary) request.overrideMimeType("text/plain; charset=x-user-defined");
     if (onProgress) request.upload.onprogress = (event) => onProgress(event.loaded);
     // Copy and Complete may find out late that they fail, behind a status of 200 (S3 has it so).

@@ -199,8 +199,7 @@ async function deleteTogether(bucket, targets, extraHeaders) {
  */
 export async function head(request) {
   try {
-    // The response has the object's own Cache-Control, which would let a browser answer from its cache.
-    return await send({ ...request, method: "HEAD", headers: { ...request.headers, "Cache-Control": "no-cache" } });
+    return await send({ ...request, method: "HEAD" });
   } catch (error) {
     if (!(error instanceof RequestError) || !/^Status(400|5..)$/.test(error.code)) throw error;
     const cause = await send({ ...request, method: "GET", headers: { Range: "bytes=0-0" } }).catch((found) => found);

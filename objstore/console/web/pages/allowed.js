@@ -31,7 +31,7 @@ const isDenied = (error) => error instanceof RequestError && error.code === "Acc
 /** @type {typeof showCurrent} */
 export const showSetting = (loaded, draw) =>
   isDenied(loaded.error)
-    ? h("div", { class: "shown" }, h("p", { class: "quiet" }, explain(loaded.error)))
+    ? h("div", { class: "shown", "aria-busy": loaded.isLoading }, h("p", { class: "quiet" }, explain(loaded.error)))
     : showCurrent(loaded, draw);
 
 /** @type {typeof showLoaded} */

@@ -12,7 +12,7 @@ import { isDenial } from "../request.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t, textOr, timeFormat } from "../texts.js";
-import { ifAllowed, showSetting, showStatus } from "./allowed.js";
+import { showSetting, showStatus } from "./allowed.js";
 import { Period } from "./period.js";
 
 const ROWS_MAX = 200;
@@ -58,9 +58,10 @@ function useChanges(bucket, prefix, isOn) {
   return state;
 }
 
-/** @param {{bucket: string}} props */
-export function LiveChanges({ bucket }) {
-  const [typed, setTyped] = useState("");
+/** @param {{bucket: string, prefix: string}} props */
+export function LiveChanges({ bucket, prefix: proposed }) {
+  const [entered, setTyped] = useState(/** @type {string | undefined} */ (undefined));
+  const typed = entered ?? proposed;
   const [prefix, setPrefix] = useState("");
   const [isOn, setOn] = useState(false);
   const { changes, isLive, hasGap, error } = useChanges(bucket, prefix, isOn);

@@ -59,7 +59,7 @@ export function OpenUploads({ bucket, can, bytes, changed }) {
       h(
         "ul",
         { class: "lines" },
-        uploads.slice(0, limit).map((upload) => h(Row, { upload, mayAbort, discard: () => void discard(upload), key: upload.id })),
+        uploads.slice(0, limit).map((one) => h(Row, { upload: one, mayAbort, discard: () => void discard(one), key: one.id })),
       ),
     uploads.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")),
     uploads.length > 0 && ifAllowed(can, [ABORT], uploads.length > 1 && discardAll),

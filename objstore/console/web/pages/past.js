@@ -1,23 +1,20 @@
 // A folder as it was at a moment, from the versions that the bucket keeps, and the way back to it.
 
-import { baseName, formatBytes, formatFullTime, formatTime, formatTimeField, quoted, visible } from "../format.js";
+import { baseName, formatBytes, formatFullTime, formatTime, formatTimeField, visible } from "../format.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
-import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { fileIcon } from "../parts/file_icon.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
 import { reportFailure } from "../parts/settings.js";
-import { say } from "../parts/toast.js";
 import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { t } from "../texts.js";
-import { restoreVersion } from "../past.js";
 import { downloadAction } from "./download.js";
-import { confirmRestore } from "./restore.js";
+import { restoreVersion } from "./restore.js";
 import { reviewRestore } from "./restore_job.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
@@ -51,19 +48,7 @@ export function Past({ place, listing, can, reload }) {
   const [mayRead, mayWrite] = [can("s3:GetObjectVersion"), can(...TO_COPY_VERSIONS)];
   const { bucket, key: folder, query } = place;
   const at = new Date(query.at);
-  const act = async (/** @type {() => Promise<string>} */ action) => {
-    const report = say(t("undoing"), { isRunning: true });
-    try {
-      report(await action());
-    } catch (error) {
-      report(explain(error), { isError: true });
-    }
-    await reload();
-  };
-  const one = (/** @type {Entry} */ entry) =>
-    confirmRestore(bucket, entry.key, () =>
-      act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) }))),
-    );
+  const one = (/** @type {Entry} */ entry) => restoreVersion(bucket, entry, reload);
   const all = () => {
     // Listings have whole seconds, so this view includes all of the chosen second. The restore must not delete what it shows.
     const end = new Date(Math.max(at.getTime(), Math.min(new Date(at).setMilliseconds(999), Date.now())));

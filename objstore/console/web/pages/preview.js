@@ -14,7 +14,7 @@ const HTML_BYTES_MAX = 2 * 1024 * 1024;
 const COMPRESSED = /\b(gzip|deflate|br|zstd)\b/;
 
 /**
- * Return the start of a compressed text, or undefined if it cannot be decoded. The server sends the stored bytes.
+ * Return the start of a compressed text, or undefined if it cannot be decoded. For a range, the server sends the stored bytes.
  *
  * @param {string} path
  * @param {string} encoding
@@ -52,11 +52,11 @@ async function load(path, size, encoding, signal) {
     const type = (await head({ path, signal })).getResponseHeader("content-type")?.toLowerCase() ?? "";
     const [family] = type.split("/");
     const [compression] = encoding.toLowerCase().match(COMPRESSED) ?? [];
-    if (compression) {
+    if (family === "image") return { element: "img" };
+    if (compression && !(compression === "gzip" && type.startsWith("text/html") && size <= TEXT_BYTES_MAX)) {
       const text = family === "text" ? await decompressedStart(path, compression, signal) : undefined;
       return { element: text === undefined ? "" : "pre", text };
     }
-    if (family === "image") return { element: "img" };
     if (family === "video" || family === "audio") return { element: family };
     if (family !== "text" || (type.startsWith("text/html") && size <= HTML_BYTES_MAX)) return { element: "iframe" };
     /** @type {Record<string, string>} */

@@ -88,7 +88,7 @@ const TABS = {
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket, query } }) {
   const tab = Object.hasOwn(TABS, query.tab) ? query.tab : "";
-  const { prefix = "" } = query;
+  const prefix = useFirstPrefix(bucket, query.prefix);
   const onBucket = useAllowed(bucket, {}, BUCKET_ACTIONS);
   const onObjects = useAllowed(bucket, { prefix }, OBJECT_ACTIONS);
   /** @type {import("../permissions.js").Can} */
@@ -110,17 +110,35 @@ export function Page({ place: { bucket, query } }) {
       { class: "settings", key: `${bucket}/${tab}` },
       tab
         ? TABS[tab].map(([title, content]) => h(Section, { title: t(title) }, h(content, { bucket, can, prefix })))
-        : h(General, { bucket, can }),
+        : h(General, { bucket, can, prefix }),
     ),
   );
 }
 
-/** @param {import("./allowed.js").SectionProps} props */
-function General({ bucket, can }) {
+/**
+ * @param {string} bucket
+ * @param {AbortSignal} signal
+ */
+const readRow = async (bucket, signal) =>
+  (await listBuckets({ prefix: bucket, limit: 1 }, signal)).buckets.find(({ name }) => name === bucket);
+
+/**
+ * Return the prefix that the address names. Without one, a user who cannot list the whole bucket starts at a listable prefix.
+ *
+ * @param {string} bucket
+ * @param {string | undefined} named
+ */
+function useFirstPrefix(bucket, named) {
+  const row = useLoaded((signal) => readRow(bucket, signal), [bucket]).data;
+  return named || (row?.prefixes?.[0] ?? "");
+}
+
+/** @param {SectionProps & {prefix: string}} props */
+function General({ bucket, can, prefix }) {
   const { user } = useSession() ?? {};
   return [
     h(Section, { title: t("access") }, h(Access, { bucket, can })),
-    h(VersionsAndLock, { bucket, can }),
+    h(VersionsAndLock, { bucket, can, prefix }),
     h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket, can })),
     h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket, can })),
     h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
@@ -150,13 +168,13 @@ async function change(action, done, reload, command) {
 /**
  * Object Lock requires versioning, so each of the two sections needs the other's state.
  *
- * @param {SectionProps} props
+ * @param {SectionProps & {prefix: string}} props
  */
-function VersionsAndLock({ bucket, can }) {
+function VersionsAndLock({ bucket, can, prefix }) {
   const versioning = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
   const loaded = useLoaded((signal) => readLock(bucket, signal), [bucket]);
   return [
-    h(Versions, { bucket, can, loaded: versioning, hasLock: Boolean(loaded.data) }),
+    h(Versions, { bucket, can, prefix, loaded: versioning, hasLock: Boolean(loaded.data) }),
     h(
       Section,
       { title: t("lock") },
@@ -167,10 +185,10 @@ function VersionsAndLock({ bucket, can }) {
 
 /**
  * @param {SectionProps & {loaded: import("../state/loading.js").Loaded<"Off" | "Enabled" | "Suspended">,
- *   hasLock: boolean}} props
+ *   prefix: string, hasLock: boolean}} props
  */
-function Versions({ bucket, can, loaded, hasLock }) {
-  const recovery = useRecovery(bucket);
+function Versions({ bucket, can, prefix, loaded, hasLock }) {
+  const recovery = useRecovery(bucket, prefix);
   const mayChange = can("s3:PutBucketVersioning");
   const readReplication = async (/** @type {AbortSignal} */ signal) =>
     mayChange && loaded.data === "Enabled" && (await readConfiguration(bucket, "replication", signal)).children.length > 0;
@@ -241,7 +259,7 @@ function QuotaForm({ bucket, quota, close, reload }) {
   );
 }
 
-/** @param {import("./allowed.js").SectionProps} props */
+/** @param {SectionProps} props */
 function Cors({ bucket, can }) {
   const loaded = useLoaded((signal) => readCors(bucket, signal), [bucket]);
   const edit = (/** @type {import("../bucket_settings.js").CorsRule[]} */ rules) =>
@@ -272,12 +290,9 @@ function defaultCorsText() {
   return origins.length ? t("cors.default", { names: origins.join(", ") }) : t("cors.none");
 }
 
-/** @param {import("./allowed.js").SectionProps} props */
+/** @param {SectionProps} props */
 function Contents({ bucket, can }) {
-  const loaded = useLoaded(
-    async (signal) => (await listBuckets({ prefix: bucket, limit: 1 }, signal)).buckets.find(({ name }) => name === bucket),
-    [bucket],
-  );
+  const loaded = useLoaded((signal) => readRow(bucket, signal), [bucket]);
   const row = loaded.data;
   return [
     h(

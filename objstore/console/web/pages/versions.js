@@ -4,12 +4,10 @@ import { deleteVersions } from "../deletion.js";
 import { formatBytes, formatFullTime, formatTime, quoted } from "../format.js";
 import { readProtection } from "../object_lock.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
-import { explain } from "../parts/failure.js";
 import { Menu } from "../parts/menu.js";
 import { say } from "../parts/toast.js";
 import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h } from "../preact.js";
-import { restoreVersion } from "../past.js";
 import { href } from "../router.js";
 import { listVersions } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
@@ -17,7 +15,7 @@ import { t } from "../texts.js";
 import { useBypass } from "./bypass.js";
 import { downloadAction } from "./download.js";
 import { folderOf, isFinal, Kept, useRecovery } from "./recovery.js";
-import { canUndelete, confirmRestore, restoreDeleted } from "./restore.js";
+import { canUndelete, restoreDeleted, restoreVersion } from "./restore.js";
 import { lockText } from "./retention.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
@@ -47,15 +45,6 @@ export function Versions({ bucket, keyName, shown, can, changed }) {
   if (data.length < (shown ? 1 : 2)) return null;
   const hasContent = data.some(({ isMarker }) => !isMarker);
   const refresh = () => Promise.all([reload(), changed()]);
-  const act = async (/** @type {() => Promise<unknown>} */ action, /** @type {string} */ done) => {
-    try {
-      await action();
-      say(done);
-      await refresh();
-    } catch (error) {
-      say(explain(error), { isError: true });
-    }
-  };
   return h(
     "section",
     { class: "versions" },
@@ -80,7 +69,7 @@ export function Versions({ bucket, keyName, shown, can, changed }) {
         "tbody",
         null,
         data.map((entry) =>
-          h(Row, { bucket, entry, isShown: entry.version === shown, hasContent, can, act, refresh, key: entry.version }),
+          h(Row, { bucket, entry, isShown: entry.version === shown, hasContent, can, refresh, key: entry.version }),
         ),
       ),
     ),
@@ -88,16 +77,12 @@ export function Versions({ bucket, keyName, shown, can, changed }) {
 }
 
 /**
- * @param {{bucket: string, entry: Entry, isShown: boolean, hasContent: boolean, can: Can, act: (action: () => Promise<unknown>,
- *   done: string) => Promise<void>, refresh: () => Promise<unknown>}} props
+ * @param {{bucket: string, entry: Entry, isShown: boolean, hasContent: boolean, can: Can,
+ *   refresh: () => Promise<unknown>}} props
  */
-function Row({ bucket, entry, isShown, hasContent, can, act, refresh }) {
+function Row({ bucket, entry, isShown, hasContent, can, refresh }) {
   const { key, version = "", modified, size, isMarker, isLatest } = entry;
-  const restored = t("restored", { name: quoted(key) });
-  const restore = () =>
-    isMarker
-      ? restoreDeleted(bucket, key, refresh)
-      : confirmRestore(bucket, key, () => act(() => restoreVersion(bucket, entry), restored));
+  const restore = () => (isMarker ? restoreDeleted(bucket, key, refresh) : restoreVersion(bucket, entry, refresh));
   const mayRestore = isMarker ? isLatest && hasContent && canUndelete(can) : !isLatest && can(...TO_COPY_VERSIONS);
   const mayRead = !isMarker && can("s3:GetObjectVersion");
   const time = formatTime(modified);
