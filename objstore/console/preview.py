@@ -15,7 +15,14 @@ from starlette.types import Message, Receive, Scope, Send
 
 from objstore.admin.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin
-from objstore.console.s3_route import AS_STORED, SANDBOX, AsCaller, attachment, s3_scope, with_headers
+from objstore.console.s3_route import (
+    AS_STORED,
+    SANDBOX,
+    AsCaller,
+    attachment,
+    s3_scope,
+    with_headers,
+)
 from objstore.console.session import Sessions
 
 __all__ = ["ViewRoute", "shown_type"]

@@ -33,7 +33,8 @@ SANDBOX: Final = (
 )
 """Sent with all stored content: it may render, but cannot run scripts or load anything."""
 AS_STORED: Final = (b"Content-Encoding", b"identity")
-"""Replaces the object's own encoding, which a browser would decode."""
+"""Replaces the object's own encoding, which a browser would decode, or reject even in the response to HEAD."""
+_STORED_ENCODING: Final = b"X-Objstore-Content-Encoding"
 _NOT_FORWARDED: Final = frozenset(
     {
         *(b"authorization", b"cookie", b"host", b"origin", b"x-objstore-console"),
@@ -71,10 +72,12 @@ class S3Route:
             require_page(request)
         signed_in = await self._sessions.require(request)
         headers = [SANDBOX]
+        if is_read and key:
+            headers.append(AS_STORED)
         if request.method == "GET":
             headers.append((b"Cache-Control", b"no-store"))
             if key:
-                headers += [(b"Content-Disposition", attachment(key)), AS_STORED]
+                headers.append((b"Content-Disposition", attachment(key)))
         await self._s3(signed_in.caller, forwarded, receive, with_headers(send, headers))
 
 
@@ -115,6 +118,11 @@ def with_headers(send: Send, headers: HeaderPairs) -> Send:
         if message["type"] == "http.response.start":
             replaced = {name.lower() for name, _ in headers} & _REPLACED
             kept = [pair for pair in message["headers"] if pair[0].lower() not in replaced]
+            kept += [
+                (_STORED_ENCODING, value)
+                for name, value in message["headers"]
+                if name.lower() == b"content-encoding"
+            ]
             message = {**message, "headers": [*kept, *headers]}
         await send(message)
 

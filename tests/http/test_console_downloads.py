@@ -86,6 +86,32 @@ def test_a_preview_shows_itself_and_runs_nothing(run):
     run(story)
 
 
+def test_no_browser_decodes_an_object_or_sets_its_cache_control(run):
+    """Only a whole preview keeps its Content-Encoding."""
+
+    async def story(web):
+        browser = Browser(web)
+        await browser.sign_in()
+        sent = {"content-encoding": "gzip", "cache-control": "no-cache", "pragma": "no-cache"}
+        headers = (("x-objstore-console", "1"), *sent.items())
+        await browser.ask("PUT", "/s3/box/a.txt", headers=headers, body=b"packed")
+        stored = (await Actor(web).s3("HEAD", "/box/a.txt")).headers
+        assert {name: stored[name] for name in sent if name in stored} == {
+            "content-encoding": "gzip"
+        }
+        for method, route, more, encoding in (
+            ("GET", "s3", (), "identity"),
+            ("HEAD", "s3", (), "identity"),
+            ("GET", "view", (("range", "bytes=0-1"),), "identity"),
+            ("GET", "view", (), "gzip"),
+        ):
+            answer = await browser.ask(method, f"/{route}/box/a.txt", headers=more)
+            assert answer.headers["content-encoding"] == encoding
+            assert answer.headers["x-objstore-content-encoding"] == "gzip"
+
+    run(story)
+
+
 def test_a_folder_comes_as_one_file_that_opens(run):
     """Elsewhere it is collected in memory first, or its names are garbled."""
 

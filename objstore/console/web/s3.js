@@ -222,9 +222,13 @@ export async function headObject(bucket, key, version, signal) {
   const path = address(bucket, key, { versionId: version });
   const answer = await head({ path, headers: { "x-amz-checksum-mode": "ENABLED" }, signal });
   const lines = answer.getAllResponseHeaders().trim().split("\r\n");
-  return new Map(
+  const headers = new Map(
     lines.map((line) => /** @type {[string, string]} */ ([line.slice(0, line.indexOf(":")), line.slice(line.indexOf(":") + 2)])),
   );
+  // The server moves the stored encoding to a header that the browser does not act on.
+  if (headers.get("content-encoding") === "identity") headers.delete("content-encoding");
+  const encoding = headers.get("x-objstore-content-encoding");
+  return encoding ? headers.set("content-encoding", encoding) : headers;
 }
 
 /**
@@ -288,7 +292,7 @@ export async function readGrants(bucket, key, version) {
 }
 
 /**
- * Store an empty object whose name ends in a slash: what clients show as a folder. A browser would add a content type to any body.
+ * Store an empty object whose name ends in a slash: what clients show as a folder. A browser would give a body a content type.
  *
  * @param {string} bucket
  * @param {string} key

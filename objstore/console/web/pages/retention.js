@@ -122,7 +122,10 @@ function HoldQuestion({ location, isOn, reload, close }) {
   );
 }
 
-/** @param {{location: Location, retention: Retention, mayBypass: boolean, reload: () => Promise<void>, close: () => void}} props */
+/**
+ * @param {{location: Location, retention: Retention, mayBypass: boolean, reload: () => Promise<void>,
+ *   close: () => void}} props
+ */
 function RetentionForm({ location, retention, mayBypass, reload, close }) {
   /** @type {Retention} */
   const before = isActive(retention) ? retention : { mode: "", until: "" };
