@@ -44,7 +44,7 @@ _NOT_FORWARDED: Final = frozenset(
 )
 """Request headers that S3 would misinterpret or must not see.
 
-A browser adds `Cache-Control` to a conditional request, and to all while its cache is disabled. S3 would store it with the object.
+A browser adds `Cache-Control` to a conditional request, and to all while its cache is disabled. S3 would store it.
 """
 _OBJECT: Final = b"object="
 _READS: Final = frozenset({"GET", "HEAD"})
