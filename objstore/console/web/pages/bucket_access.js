@@ -83,6 +83,10 @@ export function Access({ bucket, can }) {
         h(Unsupported, { parts: unsupported }),
       ),
     );
+  const mayRestrict = (/** @type {Api.BucketAccess} */ access) =>
+    !isPrivate(access) &&
+    ((access.private_policy !== access.policy && can("s3:PutBucketPolicy")) ||
+      (access.honors_object_acls && can("s3:PutBucketPublicAccessBlock")));
   return showSetting(loaded, (access) => [
     h(Summary, { access }),
     access.policy && h(Sentences, { policy: JSON.parse(access.policy) }),
@@ -90,11 +94,11 @@ export function Access({ bucket, can }) {
     h(
       "div",
       { class: "actions" },
+      mayRestrict(access) && h(Button, { onClick: () => void restrict() }, t("private.make")),
       ifAllowed(
         can,
         ["s3:PutBucketPolicy"],
         [
-          !isPrivate(access) && h(Button, { onClick: () => void restrict() }, t("private.make")),
           !access.grants.length && h(Button, { onClick: publish }, `${t("public.make")}…`),
           h(Button, { icon: "policy", onClick: () => edit(access) }, t("policy.edit")),
         ],

@@ -48,7 +48,7 @@ const BUCKET_ACTIONS = [
   ...["s3:PutBucketObjectLockConfiguration", "s3:PutLifecycleConfiguration", "s3:PutEncryptionConfiguration"],
   ...["s3:PutBucketCORS", "s3:PutBucketNotification", "s3:PutReplicationConfiguration", "s3:PutBucketWebsite"],
   ...["s3:DeleteBucketWebsite", "s3:PutBucketLogging", "s3:PutInventoryConfiguration", "s3:CreateBucketSnapshot"],
-  ...["s3:DeleteBucketSnapshot", "objstore:ManageChangeFeed"],
+  ...["s3:DeleteBucketSnapshot", "s3:PutBucketPublicAccessBlock", "objstore:ManageChangeFeed"],
 ];
 const OBJECT_ACTIONS = ["s3:GetObjectVersion", "s3:PutObject", "s3:DeleteObjectVersion", "s3:AbortMultipartUpload"];
 
