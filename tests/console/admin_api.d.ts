@@ -885,6 +885,8 @@ declare namespace Api {
     earliest: string | null;
     versions: number;
     bytes: number;
+    has_snapshots: boolean | null;
+    only_root_extends: boolean;
   };
   type Restores = {
     restores: Array<Restore>;

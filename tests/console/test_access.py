@@ -182,6 +182,15 @@ def test_make_private_says_what_remains(stranger, console, s3, iam, bucket):
     sign_in(stranger, console, key["AccessKeyId"], key["SecretAccessKey"])
     stranger.get_by_role("link", name=bucket).wait_for()
     stranger.goto(f"{console.console_url}#/settings/{bucket}")
+    stranger.get_by_text("To change this, you need s3:PutBucketPolicy").wait_for()
+    assert stranger.get_by_role("button", name="Make private").count() == 0
+
+    ownership = {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership)
+    blocking = statement(bucket, action="s3:PutBucketPublicAccessBlock", suffix="")
+    document = json.dumps({"Statement": blocking})
+    iam.put_user_policy(UserName=bucket, PolicyName="block", PolicyDocument=document)
+    stranger.reload()
     click(stranger, "Make private")
     stranger.get_by_text(
         re.compile("not private. Remaining access: Anyone.*list objects")
