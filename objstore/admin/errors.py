@@ -12,6 +12,7 @@ from starlette.responses import Response
 
 from objstore.admin.responses import JsonResponse
 from objstore.iam.errors import QueryRefusal
+from objstore.iam.request import AdminError
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_code
 
@@ -44,7 +45,7 @@ async def _static_file_error(_: Request, error: HTTPException) -> Response:
 
 async def _store_error(_: Request, error: ObjstoreError) -> Response:
     """Log the cause of a server fault and return only its request ID: causes name directories and addresses."""
-    if isinstance(error, QueryRefusal):
+    if isinstance(error, QueryRefusal | AdminError):
         status, body = error.status, {"code": error.code, "message": error.message}
     else:
         row = error_code(error)

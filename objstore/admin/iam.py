@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Any, Final, cast
+from typing import Annotated, Any, Final, cast
 from urllib.parse import unquote
 
+import msgspec
+
 from objstore.admin.operation import Operation
+from objstore.admin.permissions import passes
 from objstore.admin.principal import AdminPrincipal
 from objstore.iam.actions import UNSIGNED
 from objstore.iam.call import Handler
 from objstore.iam.directory import Directory
+from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require
+from objstore.iam.resources import RESOLVERS
 
 __all__ = ["flattened", "iam_operations"]
 
@@ -19,10 +24,42 @@ _DOCUMENTS: Final = frozenset({"AssumeRolePolicyDocument", "Document", "PolicyDo
 """Members that AWS percent-encodes in its responses."""
 
 
+class IamQuestion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An IAM action such as `DeleteUser`, with the parameters that name its resource."""
+
+    action: str
+    parameters: dict[str, str] = {}
+
+
+class IamQuestions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """IAM requests to check for the caller."""
+
+    questions: Annotated[list[IamQuestion], msgspec.Meta(max_length=100)]
+
+
+class IamAnswers(msgspec.Struct, frozen=True):
+    """Whether each request would be authorized."""
+
+    answers: list[bool]
+
+
 def iam_operations(
     actions: Mapping[str, Mapping[str, Handler]], directory: Directory
 ) -> Iterator[Operation]:
-    """Yield an operation for each action that requires an authenticated caller."""
+    """Yield an operation for each action that requires an authenticated caller, and one that only authorizes them."""
+
+    async def may(principal: AdminPrincipal, asked: IamQuestions) -> IamAnswers:
+        call, answers = principal.to_iam(), []
+        for one in asked.questions:
+            named = msgspec.structs.replace(call, parameters=Parameters(one.parameters))
+            answers.append(
+                one.action in RESOLVERS
+                and await passes(require(named, directory, f"iam:{one.action}"))
+            )
+        return IamAnswers(answers)
+
+    summary = "Check the caller's permissions for IAM requests."
+    yield Operation(method="POST", path="may-iam", summary=summary, serve=may)
     for service, handlers in actions.items():
         for name in sorted(handlers.keys() - UNSIGNED):
             handler = handlers[name]

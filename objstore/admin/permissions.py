@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import Final
 
 from objstore.admin.principal import AdminPrincipal, denial
 from objstore.iam.denials import ActionDenial
+from objstore.iam.errors import QueryRefusal
 from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
+from objstore.iam.request import AdminError
 from objstore.iam.resources import ANY_RESOURCE, Resource
 from objstore.observability import audit
 from objstore.policy.decision import Decision, Source, decide
 from objstore.service.identities import ROOT
 
-__all__ = ["may", "menu_of", "require"]
+__all__ = ["may", "menu_of", "passes", "require"]
 
 _BUCKETS: Final = "arn:aws:s3:::"
 _CREATE: Final = "s3:CreateBucket"
+_NAMED: Final = ("iam:CreateUser", "iam:CreateGroup", "iam:CreatePolicy")
 _MENU: Final = (
     *("s3:ListAllMyBuckets", _CREATE),
     *("iam:ListUsers", "iam:CreateUser", "iam:CreateAccessKey", "iam:ListGroups"),
+    "iam:CreateGroup",
     *("iam:ListPolicies", "iam:CreatePolicy", "iam:SimulatePrincipalPolicy"),
     *("iam:ListRefusedRequests", "iam:ListAccounts", "iam:CreateAccount"),
     *("objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"),
@@ -47,7 +52,30 @@ def menu_of(principal: AdminPrincipal) -> list[str]:
     found = [action for action in _MENU if may(principal, action)]
     if _CREATE not in found and _may_create_some(principal):
         found.append(_CREATE)
-    return found
+    return found + [one for one in _NAMED if one not in found and _may_name_some(principal, one)]
+
+
+def _may_name_some(principal: AdminPrincipal, action: str) -> bool:
+    """Tell whether an IAM action can be allowed for some names. The page checks the name that the user then enters."""
+    caller = principal.caller
+    layers = [caller.policies, caller.session, caller.boundary and (caller.boundary,)]
+    return _decide(principal, action).statement is None and all(
+        any(statement.is_allow for policy in layer for statement in policy.on(action.lower()))
+        for layer in layers[caller.principal.is_account :]
+        if layer is not None
+    )
+
+
+async def passes(check: Awaitable[object]) -> bool:
+    """Tell whether an authorization succeeds. It is only a question, so the audit log does not record it."""
+    token = audit.CURRENT.set(None)
+    try:
+        await check
+    except (QueryRefusal, AdminError):
+        return False
+    finally:
+        audit.CURRENT.reset(token)
+    return True
 
 
 def _may_create_some(principal: AdminPrincipal) -> bool:

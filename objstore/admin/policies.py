@@ -16,6 +16,7 @@ from objstore.admin.public_access import (
     without_grants,
 )
 from objstore.cluster.control.store import ControlStore
+from objstore.iam.bucket_permissions import bucket_permissions, earlier_presets
 from objstore.iam.directory import Directory
 from objstore.iam.errors import QueryRefusal
 from objstore.iam.permission import require
@@ -51,6 +52,17 @@ class BucketAccess(msgspec.Struct, frozen=True, kw_only=True):
     """The policy with anonymous read access to all objects."""
 
 
+class BucketPermissions(msgspec.Struct, frozen=True, kw_only=True):
+    """The identity policies for "one bucket"."""
+
+    exists: bool
+    """Whether the bucket exists."""
+    read: str
+    write: str
+    earlier: list[str]
+    """What the console of earlier releases wrote instead."""
+
+
 class PolicyViews:
     """Read-only: the console makes its changes through S3 and IAM."""
 
@@ -67,6 +79,12 @@ class PolicyViews:
             path="bucket-access",
             summary="Get a bucket's policy and public access. Requires s3:GetBucketPolicy.",
             serve=self._bucket_access,
+        )
+        yield Operation(
+            method="GET",
+            path="bucket-permissions",
+            summary="Get the policies that allow reading, or reading and writing, the objects of one bucket.",
+            serve=self._bucket_permissions,
         )
         yield Operation(
             method="GET",
@@ -90,6 +108,17 @@ class PolicyViews:
             honors_object_acls=honors_public_object_acls(bucket),
             private_policy=without_grants(text, grants),
             public_policy=with_public_read(text, bucket.name),
+        )
+
+    async def _bucket_permissions(
+        self, _: AdminPrincipal, query: BucketAccessQuery
+    ) -> BucketPermissions:
+        """It needs no permission: HeadBucket also tells every caller whether a bucket exists."""
+        return BucketPermissions(
+            exists=await self._registry.find(query.bucket) is not None,
+            read=bucket_permissions([query.bucket], may_write=False),
+            write=bucket_permissions([query.bucket], may_write=True),
+            earlier=earlier_presets(query.bucket),
         )
 
     async def _warnings(self, principal: AdminPrincipal, _: Nothing) -> PolicyWarnings:

@@ -285,6 +285,9 @@ class Sessions:
                 "is_root": identity.is_root,
                 "is_account": caller.principal.is_account,
                 "is_temporary": caller.temporary is not None,
+                "is_service_account": bool(
+                    caller.temporary and caller.temporary.is_service_account
+                ),
             },
             "expires": iso_date(expires),
             "token": self._cookies.token(session),

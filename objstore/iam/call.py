@@ -122,8 +122,8 @@ def entity_element(call: IamCall, kind: Kind, entity: Entity) -> Answer:
         "Arn": call.arn(kind, entity.path, entity.name),
         "CreateDate": iso_date(entity.created),
     }
-    if kind is Kind.GROUP:
-        return element
+    if kind is Kind.GROUP:  # AWS lacks `Disabled`, which `mc admin group disable` sets.
+        return element | ({"Disabled": True} if entity.is_disabled else {})
     if kind is Kind.ROLE:
         element["AssumeRolePolicyDocument"] = encoded(entity.trust)
         element["Description"] = entity.description

@@ -182,6 +182,12 @@ class Directory(RecordStore):
         """Tell whether any account has an access key with this ID, active or not."""
         return access_key in self._holders or self.fixed_secret(access_key) is not None
 
+    def key_records(self) -> Iterator[tuple[CanonicalId, Entity | Account | ServiceAccount]]:
+        """Yield each record that has access keys, with its account. Share links are left out."""
+        for name, record in self._records.items():
+            if isinstance(record, Entity | Account | ServiceAccount) and record.keys:
+                yield kind_of(name)[0], record
+
     def binding(self, access_key: str) -> str | None:
         """Return what console sessions are bound to: it changes when a key is replaced or deactivated. None if unusable."""
         secret = self.fixed_secret(access_key)

@@ -73,11 +73,7 @@ class OidcKeys:
     ) -> ServiceAccount:
         """Store any service account. A change that `grants` access must not exceed the session of the OIDC user who makes it."""
         if grants and record.owner_id and record.owner_id == owner_id_of(call.caller):
-            sign_in = self._sign_in(call)
-            if record.oidc and _permissions(record.oidc) != _permissions(sign_in):
-                raise ValidationError(
-                    "The key comes from a sign-in with other policies or claims. Create a new one."
-                )
+            sign_in = self.sign_in_for(call, record)
             record = replace(
                 record, oidc=record.oidc or sign_in, expires=self._expiry(call, record.expires)
             )
@@ -85,6 +81,15 @@ class OidcKeys:
                 await self._make_room(call)
         await self._directory.save(call.account, Kind.SERVICE_ACCOUNT, record, revision)
         return record
+
+    def sign_in_for(self, call: IamCall, record: ServiceAccount) -> OidcSignIn:
+        """Return the caller's sign-in. Raises `QueryRefusal` if it cannot grant the access of this key."""
+        sign_in = self._sign_in(call)
+        if record.oidc and _permissions(record.oidc) != _permissions(sign_in):
+            raise ValidationError(
+                "The key comes from a sign-in with other policies or claims. Create a new one."
+            )
+        return sign_in
 
     def _sign_in(self, call: IamCall) -> OidcSignIn:
         session, view = session_of(call.caller), self._directory.oidc

@@ -85,6 +85,10 @@ class Identities:
         """Return the secret of root's key or of a key in the settings."""
         return self._secrets.get(access_key)
 
+    def fixed(self) -> list[Identity]:
+        """Return root and the accounts in the settings."""
+        return [caller.identity for caller in self._callers.values()]
+
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of an access key, or None for an unknown one."""
         secret = self._secrets.get(access_key)

@@ -5,7 +5,6 @@ An account's own policy may have the same name as a built-in one.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import BinaryIO, Final
@@ -13,6 +12,7 @@ from typing import BinaryIO, Final
 from objstore.cli.admin import api
 from objstore.cli.errors import RequestError
 from objstore.config.text import decode, name_odd_character, plain
+from objstore.iam.bucket_permissions import bucket_permissions
 from objstore.iam.builtin_policies import READY_MADE
 
 __all__ = [
@@ -29,14 +29,6 @@ __all__ = [
 
 _FILE_BYTES_MAX: Final = 1024 * 1024
 _BUCKET_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]+[a-z0-9]")
-_READING: Final = (
-    *("s3:ListBucket", "s3:ListBucketVersions", "s3:GetBucketLocation", "s3:GetBucketVersioning"),
-    *("s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectTagging", "s3:GetObjectAttributes"),
-)
-_WRITING: Final = (
-    *("s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject", "s3:AbortMultipartUpload"),
-    *("s3:DeleteObjectTagging", "s3:ListMultipartUploadParts", "s3:ListBucketMultipartUploads"),
-)
 _USE_COUNTS: Final = ("AttachmentCount", "PermissionsBoundaryUsageCount")
 _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
@@ -74,24 +66,11 @@ async def delete_policy(client: api.Client, arn: str) -> None:
 
 
 def bucket_access(buckets: Sequence[str], *, may_write: bool) -> str:
-    """Return a policy for the objects of some buckets. It cannot change their settings or delete versions."""
+    """Return the policy of `user add --bucket`."""
     for name in buckets:
         if _BUCKET_NAME.fullmatch(name) is None:
             raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
-    actions = _READING + _WRITING if may_write else _READING
-    resources = [f"arn:aws:s3:::{name}{keys}" for name in buckets for keys in ("", "/*")]
-    statements: list[object] = [{"Effect": "Allow", "Action": actions, "Resource": resources}]
-    if may_write:  # Many clients send one of these ACLs with every upload.
-        private = {"StringEquals": {"s3:x-amz-acl": ["private", "bucket-owner-full-control"]}}
-        statements.append(
-            {
-                "Effect": "Allow",
-                "Action": "s3:PutObjectAcl",
-                "Resource": resources[1::2],
-                "Condition": private,
-            }
-        )
-    return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
+    return bucket_permissions(buckets, may_write=may_write)
 
 
 async def attached_policies(client: api.Client, user: str) -> list[str]:

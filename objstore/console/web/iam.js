@@ -1,14 +1,15 @@
 // Users, keys and policies: actions of IAM with AWS's own names.
 
-import { ask } from "./request.js";
+import { asked } from "./admin.js";
+import { ask, RequestError } from "./request.js";
 
-/** @typedef {{UserName: string, Arn: string, CreateDate: string}} User */
-/** @typedef {{AccessKeyId: string, Status: "Active" | "Inactive", CreateDate: string, Expiration?: string}} Key */
+/** @typedef {{UserName: string, Arn: string, CreateDate: string, PermissionsBoundary?: {PermissionsBoundaryArn: string}}} User */
+/** @typedef {[action: string, parameters: Record<string, string>]} Question */
 /** @typedef {{AccessKeyId: string, SecretAccessKey: string}} NewKey */
 /** @typedef {{PolicyName: string, PolicyArn: string}} Attached */
 /**
  * @typedef {{PolicyName: string, Arn: string, DefaultVersionId: string, AttachmentCount?: number,
- *   UpdateDate?: string}} ManagedPolicy
+ *   PermissionsBoundaryUsageCount?: number, UpdateDate?: string}} ManagedPolicy
  */
 /**
  * @typedef {{PrincipalArn: string, ActionName: string, ResourceArn: string, Reason: string, RequestId: string,
@@ -51,6 +52,60 @@ export async function listAll(action, member, parameters = {}, signal) {
   }
 }
 
+const QUESTIONS_MAX = 100;
+
+/**
+ * Return whether the caller may send each of these IAM requests.
+ *
+ * @param {Question[]} all
+ * @param {AbortSignal} [signal]
+ */
+export async function mayIam(all, signal) {
+  /** @type {boolean[]} */
+  const answers = [];
+  for (let at = 0; at < all.length; at += QUESTIONS_MAX) {
+    const questions = all.slice(at, at + QUESTIONS_MAX).map(([action, parameters]) => ({ action, parameters }));
+    answers.push(.../** @type {Api.IamAnswers} */ (await ask("POST", "api/v1/may-iam", { questions }, signal)).answers);
+  }
+  return answers;
+}
+
+/**
+ * @param {Api.KeysAsked} query
+ * @param {AbortSignal} [signal]
+ */
+export const listKeys = ({ is_all: isAll, ...query }, signal) =>
+  /** @type {Promise<Api.ShownKeys>} */ (
+    ask("GET", `api/v1/access-keys?${asked({ ...query, is_all: isAll ? "true" : "" })}`, undefined, signal)
+  );
+
+/**
+ * @param {string} user empty for the caller
+ * @param {AbortSignal} [signal]
+ */
+export const readKeyOptions = (user, signal) =>
+  /** @type {Promise<Api.KeyOptions>} */ (ask("GET", `api/v1/access-keys/options?${asked({ user })}`, undefined, signal));
+
+/** @param {Api.NewServiceAccount} wanted */
+export const createServiceAccount = (wanted) =>
+  /** @type {Promise<Api.NewCredentials>} */ (ask("POST", "api/v1/service-accounts", wanted));
+
+/** @param {Api.ServiceAccountChange} change */
+export const changeServiceAccount = (change) => ask("PUT", "api/v1/service-accounts", change);
+
+/** @param {string} key */
+export const deleteServiceAccount = (key) => ask("DELETE", `api/v1/service-accounts?${asked({ access_key: key })}`);
+
+/** @param {Api.PasswordChange} change */
+export const changePassword = (change) => ask("PUT", "api/v1/password", change);
+
+/**
+ * @param {string} bucket
+ * @param {AbortSignal} [signal]
+ */
+export const readBucketPermissions = (bucket, signal) =>
+  /** @type {Promise<Api.BucketPermissions>} */ (ask("GET", `api/v1/bucket-permissions?${asked({ bucket })}`, undefined, signal));
+
 /** The start of the ARN of a built-in policy. An account's own policy may have the same name as a built-in one. */
 export const BUILT_IN = "arn:aws:iam::aws:policy/";
 
@@ -91,34 +146,37 @@ export async function judge(user, action, resource) {
 }
 
 /**
- * Delete a user with everything that hangs on him; IAM refuses to while there is any of it.
+ * Return the requests that delete a user or a group. IAM deletes neither while it has keys, policies or memberships.
  *
+ * @param {"User" | "Group"} kind
  * @param {string} name
+ * @returns {Promise<Question[]>}
  */
-export async function deleteUser(name) {
-  const user = { UserName: name };
-  for (const { AccessKeyId } of await listAll("ListAccessKeys", "AccessKeyMetadata", user))
-    await iam("DeleteAccessKey", { ...user, AccessKeyId });
-  for (const { PolicyArn } of await listAll("ListAttachedUserPolicies", "AttachedPolicies", user))
-    await iam("DetachUserPolicy", { ...user, PolicyArn });
-  for (const PolicyName of await listAll("ListUserPolicies", "PolicyNames", user))
-    await iam("DeleteUserPolicy", { ...user, PolicyName });
-  for (const { GroupName } of await listAll("ListGroupsForUser", "Groups", user))
-    await iam("RemoveUserFromGroup", { ...user, GroupName });
-  await iam("DeleteUser", user);
+async function deletionOf(kind, name) {
+  const holder = { [`${kind}Name`]: name };
+  /** @type {(list: string, member: string, action: string, key: string) => Promise<Question[]>} */
+  const steps = async (list, member, action, key) =>
+    (await listAll(list, member, holder)).map((row) => [action, { ...holder, [key]: typeof row === "string" ? row : row[key] }]);
+  const found = await Promise.all([
+    kind === "User" ? steps("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId") : [],
+    kind === "User"
+      ? steps("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName")
+      : steps("GetGroup", "Users", "RemoveUserFromGroup", "UserName"),
+    steps(`ListAttached${kind}Policies`, "AttachedPolicies", `Detach${kind}Policy`, "PolicyArn"),
+    steps(`List${kind}Policies`, "PolicyNames", `Delete${kind}Policy`, "PolicyName"),
+  ]);
+  return [...found.flat(), [`Delete${kind}`, holder]];
 }
 
 /**
- * Delete a group with its rights. Its members stay.
+ * Delete a user or a group. Nothing is changed unless every step is allowed.
  *
+ * @param {"User" | "Group"} kind
  * @param {string} name
  */
-export async function deleteGroup(name) {
-  const group = { GroupName: name };
-  for (const { UserName } of await listAll("GetGroup", "Users", group)) await iam("RemoveUserFromGroup", { ...group, UserName });
-  for (const { PolicyArn } of await listAll("ListAttachedGroupPolicies", "AttachedPolicies", group))
-    await iam("DetachGroupPolicy", { ...group, PolicyArn });
-  for (const PolicyName of await listAll("ListGroupPolicies", "PolicyNames", group))
-    await iam("DeleteGroupPolicy", { ...group, PolicyName });
-  await iam("DeleteGroup", group);
+export async function deleteHolder(kind, name) {
+  const steps = await deletionOf(kind, name);
+  const denied = steps[(await mayIam(steps)).indexOf(false)];
+  if (denied) throw new RequestError("AccessDenied", `iam:${denied[0]}`);
+  for (const [action, parameters] of steps) await iam(action, parameters);
 }

@@ -12,6 +12,7 @@ from starlette.routing import Mount
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore import __version__
+from objstore.admin.access_keys import AccessKeysApi
 from objstore.admin.api import AdminApi
 from objstore.admin.body import read_body
 from objstore.admin.bucket_replication import BucketReplicationApi
@@ -190,6 +191,9 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from _snapshot_operations(parts, gateway)
+    yield from AccessKeysApi(
+        gateway.directory, gateway.ldap, gateway.identities, parts.control
+    ).operations()
     yield from iam_operations(gateway.actions, gateway.directory)
 
 

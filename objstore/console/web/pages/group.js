@@ -8,10 +8,12 @@ import { Name } from "../parts/name.js";
 import { h } from "../preact.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
 import { holderPage } from "./holder.js";
+import { useMay } from "./may.js";
 import { actor, ChooseName } from "./membership.js";
-import { readRights, RightsSection } from "./rights.js";
+import { RightsSection } from "./rights.js";
 
 /** @typedef {import("../iam.js").User} User */
 
@@ -20,25 +22,26 @@ import { readRights, RightsSection } from "./rights.js";
  * @param {AbortSignal} signal
  */
 async function load(name, signal) {
-  const [members, rights] = await Promise.all([
+  const [members, { Group }] = await Promise.all([
     /** @type {Promise<User[]>} */ (listAll("GetGroup", "Users", { GroupName: name }, signal)),
-    readRights("Group", name, signal),
+    iam("GetGroup", { GroupName: name, MaxItems: 1 }, signal),
   ]);
-  return { members: members.map(({ UserName }) => UserName), rights };
+  return { members: members.map(({ UserName }) => UserName), isDisabled: Boolean(Group.Disabled) };
 }
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket: name } }) {
   const loaded = useLoaded((signal) => load(name, signal), [name]);
   const act = actor(loaded.reload);
-  return holderPage({ kind: "Group", name, loaded }, ({ members, rights }) => [
+  return holderPage({ kind: "Group", name, loaded }, ({ members, isDisabled }) => [
     h(Members, { name, members, act }),
-    h(RightsSection, { kind: "Group", name, rights, act, reload: loaded.reload }),
+    h(RightsSection, { kind: "Group", name }, isDisabled && h("p", { class: "note warn" }, t("group.disabled.about"))),
   ]);
 }
 
 /** @param {{name: string, members: string[], act: import("./rights.js").Act}} props */
 function Members({ name, members, act }) {
+  const [mayAdd, mayRemove] = useMay(["AddUserToGroup", "RemoveUserFromGroup"].map((action) => [action, { GroupName: name }]));
   const add = (/** @type {string} */ user) => iam("AddUserToGroup", { GroupName: name, UserName: user });
   const others = async () =>
     /** @type {User[]} */ (await listAll("ListUsers", "Users"))
@@ -66,17 +69,18 @@ function Members({ name, members, act }) {
               { key: user },
               h("a", { class: "row-link", href: href("person", user) }, h(Name, null, user)),
               h("span", { class: "space" }),
-              h(Button, {
-                kind: "quiet",
-                icon: "close",
-                label: t("group.remove", { name: visible(user) }),
-                onClick: () =>
-                  void act(() => iam("RemoveUserFromGroup", { GroupName: name, UserName: user }), t("group.removed")),
-              }),
+              mayRemove &&
+                h(Button, {
+                  kind: "quiet",
+                  icon: "close",
+                  label: t("group.remove", { name: visible(user) }),
+                  onClick: () =>
+                    void act(() => iam("RemoveUserFromGroup", { GroupName: name, UserName: user }), t("group.removed")),
+                }),
             ),
           ),
         ),
-      h(Button, { icon: "plus", onClick: open }, t("group.add-member")),
+      mayAdd && may("iam:ListUsers") && h(Button, { icon: "plus", onClick: open }, t("group.add-member")),
     ),
   );
 }

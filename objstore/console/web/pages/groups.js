@@ -11,14 +11,17 @@ import { showLoaded } from "../parts/page.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
 
-/** @typedef {{GroupName: string, CreateDate: string}} Group */
+/** @typedef {{GroupName: string, CreateDate: string, Disabled?: boolean}} Group */
 
 const NAME = /^[\w+=,.@-]{1,128}$/;
 
 /** @param {AbortSignal} signal */
 export const listGroups = (signal) => /** @type {Promise<Group[]>} */ (listAll("ListGroups", "Groups", {}, signal));
+
+export const Disabled = () => h("span", { class: "state warn" }, t("group.disabled"));
 
 export function Groups() {
   const loaded = useLoaded(listGroups, []);
@@ -33,17 +36,18 @@ export function Groups() {
         h(
           "ul",
           { class: "lines" },
-          groups.map(({ GroupName: name, CreateDate: created }) =>
+          groups.map(({ GroupName: name, CreateDate: created, Disabled: isDisabled }) =>
             h(
               "li",
               { key: name },
               h("a", { class: "row-link", href: href("group", name) }, h(Icon, { name: "users" }), h(Name, null, name)),
+              isDisabled && h(Disabled, null),
               h("span", { class: "space" }),
               h("span", { class: "quiet" }, formatTime(new Date(created))),
             ),
           ),
         ),
-      h(Button, { icon: "plus", onClick: create }, t("group.create")),
+      may("iam:CreateGroup") && h(Button, { icon: "plus", onClick: create }, t("group.create")),
     ]),
   );
 }

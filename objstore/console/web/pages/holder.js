@@ -1,7 +1,7 @@
 // The page of somebody who has rights, a user or a group: the way back, the name, and the end of it.
 
 import { quoted } from "../format.js";
-import { deleteGroup, deleteUser } from "../iam.js";
+import { deleteHolder } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
@@ -9,11 +9,13 @@ import { Heading, showCurrent } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { go, href } from "../router.js";
+import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
+import { useMay } from "./may.js";
 
 const KINDS = /** @type {const} */ ({
-  User: { erase: deleteUser, text: "user.delete", about: "user.delete.about" },
-  Group: { erase: deleteGroup, text: "group.delete", about: "group.delete.about" },
+  User: { text: "user.delete", about: "user.delete.about" },
+  Group: { text: "group.delete", about: "group.delete.about" },
 });
 
 /**
@@ -22,9 +24,14 @@ const KINDS = /** @type {const} */ ({
  * @param {(data: T) => import("../preact.js").ComponentChildren} draw
  */
 export function holderPage({ kind, name, loaded }, draw) {
-  const { erase, text, about } = KINDS[kind];
+  const { text, about } = KINDS[kind];
+  const [mayDelete] = useMay([[`Delete${kind}`, { [`${kind}Name`]: name }]]);
+  const { user } = useSession() ?? {};
+  // Deleting one's own keys would end the session halfway through.
+  const isSelf = kind === "User" && !user?.is_account && user?.name.toLowerCase() === name.toLowerCase();
+  const isOffered = mayDelete && !isSelf && loaded.data !== undefined;
   const run = async () => {
-    await erase(name);
+    await deleteHolder(kind, name);
     say(t("user.deleted", { name: quoted(name) }));
     go(href("people"));
   };
@@ -44,7 +51,7 @@ export function holderPage({ kind, name, loaded }, draw) {
       { class: "path", "aria-label": t("path") },
       h("ol", null, h("li", null, h("a", { href: href("people") }, t("nav.people")))),
     ),
-    h(Heading, { title: h(Name, null, name), name }, h(Button, { icon: "trash", onClick: remove }, t(text))),
+    h(Heading, { title: h(Name, null, name), name }, isOffered && h(Button, { icon: "trash", onClick: remove }, t(text))),
     h("div", { class: "settings" }, showCurrent(loaded, draw)),
   );
 }

@@ -1,19 +1,21 @@
 // Who is in which group, from either side.
 
 import { visible } from "../format.js";
-import { iam } from "../iam.js";
+import { iam, listAll } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Choice } from "../parts/field.js";
 import { Name } from "../parts/name.js";
-import { showLoaded } from "../parts/page.js";
+import { showCurrent, showLoaded } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
-import { listGroups } from "./groups.js";
+import { Disabled, listGroups } from "./groups.js";
+import { useMay } from "./may.js";
 
 /** @typedef {import("./rights.js").Act} Act */
 
@@ -59,44 +61,57 @@ export function ChooseName({ title, label, load, add, done, act, close }) {
   );
 }
 
-/** @param {{user: string, groups: string[], act: Act}} props */
-export function GroupsOf({ user, groups, act }) {
-  const add = (/** @type {string} */ group) => iam("AddUserToGroup", { GroupName: group, UserName: user });
-  const others = async () =>
-    (await listGroups(new AbortController().signal)).map(({ GroupName }) => GroupName).filter((name) => !groups.includes(name));
-  const open = () =>
-    openDialog((close) =>
-      h(ChooseName, { title: t("group.join"), label: t("groups"), load: others, add, done: t("group.added"), act, close }),
-    );
+/** @typedef {import("./groups.js").Group} Group */
+
+/** @param {{user: string}} props */
+export function GroupsOf({ user }) {
+  const loaded = useLoaded(
+    (signal) => /** @type {Promise<Group[]>} */ (listAll("ListGroupsForUser", "Groups", { UserName: user }, signal)),
+    [user],
+  );
+  const act = actor(loaded.reload);
   return h(
     "section",
     null,
     h("h2", null, t("groups")),
-    h(
-      "div",
-      null,
-      groups.length === 0 && h("p", null, t("group.in-none")),
-      groups.length > 0 &&
-        h(
-          "ul",
-          { class: "lines" },
-          groups.map((group) =>
-            h(
-              "li",
-              { key: group },
-              h("a", { class: "row-link", href: href("group", group) }, h(Name, null, group)),
-              h("span", { class: "space" }),
+    showCurrent(loaded, (groups) => h(Memberships, { user, groups, act })),
+  );
+}
+
+/** @param {{user: string, groups: Group[], act: Act}} props */
+function Memberships({ user, groups, act }) {
+  const named = (/** @type {string} */ GroupName) => ({ GroupName, UserName: user });
+  const { data: all = [] } = useLoaded(async (signal) => (may("iam:ListGroups") ? listGroups(signal) : []), []);
+  const others = all.map(({ GroupName }) => GroupName).filter((name) => !groups.some(({ GroupName }) => GroupName === name));
+  const mayJoin = useMay(others.map((name) => ["AddUserToGroup", named(name)]));
+  const mayLeave = useMay(groups.map(({ GroupName }) => ["RemoveUserFromGroup", named(GroupName)]));
+  const load = async () => others.filter((_, at) => mayJoin[at]);
+  const add = (/** @type {string} */ group) => iam("AddUserToGroup", named(group));
+  const open = () =>
+    openDialog((close) => h(ChooseName, { title: t("group.join"), label: t("groups"), load, add, done: t("group.added"), act, close }));
+  return [
+    groups.length === 0 && h("p", null, t("group.in-none")),
+    groups.length > 0 &&
+      h(
+        "ul",
+        { class: "lines" },
+        groups.map(({ GroupName: group, Disabled: isDisabled }, at) =>
+          h(
+            "li",
+            { key: group },
+            h("a", { class: "row-link", href: href("group", group) }, h(Name, null, group)),
+            isDisabled && h(Disabled, null),
+            h("span", { class: "space" }),
+            mayLeave[at] &&
               h(Button, {
                 kind: "quiet",
                 icon: "close",
                 label: t("group.leave", { name: visible(group) }),
-                onClick: () =>
-                  void act(() => iam("RemoveUserFromGroup", { GroupName: group, UserName: user }), t("group.removed")),
+                onClick: () => void act(() => iam("RemoveUserFromGroup", named(group)), t("group.removed")),
               }),
-            ),
           ),
         ),
-      h(Button, { icon: "plus", onClick: open }, t("group.join")),
-    ),
-  );
+      ),
+    mayJoin.includes(true) && h(Button, { icon: "plus", onClick: open }, t("group.join")),
+  ];
 }

@@ -1,15 +1,18 @@
 // A new user with rights and a key, in one go.
 
 import { quoted } from "../format.js";
-import { BUILT_IN, deleteUser, iam, listPolicies } from "../iam.js";
+import { BUILT_IN, deleteHolder, iam, listPolicies, mayIam } from "../iam.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
+import { RequestError } from "../request.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
+import { BucketField, permissionsOn } from "./bucket_field.js";
+import { useMay } from "./may.js";
 import { NewKey } from "./new_key.js";
 
 /** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "own-keys" | "admin" | "none"} Preset */
@@ -17,35 +20,6 @@ import { NewKey } from "./new_key.js";
 
 /** @type {Partial<Record<Rights, string>>} */
 const READY_MADE = { read: "AmazonS3ReadOnlyAccess", write: "AmazonS3FullAccess", admin: "AdministratorAccess" };
-
-/**
- * Return a policy for one bucket.
- *
- * @param {string} bucket
- * @param {boolean} mayWrite
- */
-export function bucketPolicy(bucket, mayWrite) {
-  const arn = `arn:aws:s3:::${bucket}`;
-  const objects = ["s3:GetObject", "s3:GetObjectTagging", "s3:GetObjectVersion"];
-  const writing = [
-    "s3:PutObject",
-    "s3:DeleteObject",
-    "s3:PutObjectTagging",
-    "s3:AbortMultipartUpload",
-    "s3:ListMultipartUploadParts",
-  ];
-  return {
-    Version: "2012-10-17",
-    Statement: [
-      {
-        Effect: "Allow",
-        Action: ["s3:ListBucket", "s3:GetBucketLocation", "s3:GetBucketVersioning", "s3:ListBucketVersions"],
-        Resource: arn,
-      },
-      { Effect: "Allow", Action: mayWrite ? [...objects, ...writing] : objects, Resource: `${arn}/*` },
-    ],
-  };
-}
 
 /** Lets each user manage their own access keys. The second resource matches users that have a path. */
 const OWN_KEYS_POLICY = {
@@ -62,6 +36,9 @@ const OWN_KEYS_POLICY = {
 /** @param {Rights} rights */
 export const needsBucket = (rights) => rights === "read-bucket" || rights === "write-bucket";
 
+/** @param {Rights} rights */
+const arnOf = (rights) => (rights.startsWith("arn:") ? rights : READY_MADE[rights] && BUILT_IN + READY_MADE[rights]);
+
 /**
  * Give rights to a user or a group.
  *
@@ -73,56 +50,94 @@ export const needsBucket = (rights) => rights === "read-bucket" || rights === "w
  */
 export async function allow(kind, name, rights, bucket, inline = []) {
   const holder = { [`${kind}Name`]: name };
-  const arn = rights.startsWith("arn:") ? rights : READY_MADE[rights] && BUILT_IN + READY_MADE[rights];
+  const arn = arnOf(rights);
   if (arn) await iam(`Attach${kind}Policy`, { ...holder, PolicyArn: arn });
   if (!needsBucket(rights) && rights !== "own-keys") return;
-  const presets = rights === "own-keys" ? [OWN_KEYS_POLICY] : [bucketPolicy(bucket, false), bucketPolicy(bucket, true)];
-  const texts = presets.map((policy) => JSON.stringify(policy));
-  const taken = inline.filter(({ document }) => !texts.includes(document)).map((policy) => policy.name);
+  const ownKeys = JSON.stringify(OWN_KEYS_POLICY);
+  const { read, write, earlier } = needsBucket(rights) ? await permissionsOn(bucket) : { read: ownKeys, write: ownKeys, earlier: [] };
+  const taken = inline.filter(({ document }) => ![read, write, ...earlier].includes(document)).map((policy) => policy.name);
   let PolicyName = rights === "own-keys" ? "own-access-keys" : `bucket-${bucket}`;
   while (taken.includes(PolicyName)) PolicyName += "_";
-  await iam(`Put${kind}Policy`, { ...holder, PolicyName, PolicyDocument: texts[rights === "write-bucket" ? 1 : 0] });
+  try {
+    await iam(`Put${kind}Policy`, { ...holder, PolicyName, PolicyDocument: rights === "write-bucket" ? write : read });
+  } catch (error) {
+    throw error instanceof RequestError && error.code === "LimitExceeded" ? new Error(t("rights.full")) : error;
+  }
 }
 
-/** @param {{rights: Rights, setRights: (rights: Rights) => void, bucket: string, setBucket: (bucket: string) => void}} props */
-export function RightsFields({ rights, setRights, bucket, setBucket }) {
-  const { data: policies = [], error } = useLoaded(async (signal) => (may("iam:ListPolicies") ? listPolicies(signal) : []), []);
-  const presets = /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "own-keys", "admin", "none"]);
-  const options = /** @type {[string, string][]} */ ([
-    ...presets.map((name) => [name, t(`rights.${name}`)]),
+/** @typedef {{options: [Rights, string][], error?: unknown}} Grantable `error`: why the policies could not be listed */
+
+/**
+ * Return the rights that the caller may give to a user or a group.
+ *
+ * @param {import("./rights.js").Kind} kind
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Grantable>}
+ */
+export async function readGrantable(kind, name, signal) {
+  let error;
+  const policies = may("iam:ListPolicies") ? await listPolicies(signal).catch((failure) => ((error = failure), [])) : [];
+  const presets = /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "own-keys", "admin"]);
+  const all = /** @type {[Rights, string][]} */ ([
+    ...presets.map((preset) => [preset, t(`rights.${preset}`)]),
     ...policies.map(({ Arn, PolicyName: name }) => [
       Arn,
       t(Arn.startsWith(BUILT_IN) ? "rights.attach-built-in" : "rights.attach-custom", { name }),
     ]),
   ]);
-  return [
-    h(Choice, { label: t("rights"), value: rights, options, onChange: setRights }),
-    error && h("p", { class: "note warn" }, t("rights.no-policies", { message: explain(error) })),
-    needsBucket(rights) && h(Field, { label: t("bucket"), value: bucket, onInput: setBucket, required: true }),
-  ];
+  const holder = { [`${kind}Name`]: name };
+  /** @type {import("../iam.js").Question[]} */
+  const questions = all.map(([rights]) => {
+    const arn = arnOf(rights);
+    return arn ? [`Attach${kind}Policy`, { ...holder, PolicyArn: arn }] : [`Put${kind}Policy`, holder];
+  });
+  const answers = await mayIam(questions, signal);
+  return { options: all.filter((_, at) => answers[at]), error };
 }
+
+/**
+ * @param {Grantable & {rights: Rights, setRights: (rights: Rights) => void, bucket: string,
+ *   setBucket: (bucket: string) => void}} props
+ */
+export const RightsFields = ({ options, error, rights, setRights, bucket, setBucket }) => [
+  h(Choice, { label: t("rights"), value: rights, options, onChange: setRights }),
+  Boolean(error) && h("p", { class: "note warn" }, t("rights.no-policies", { message: explain(error) })),
+  needsBucket(rights) && h(BucketField, { value: bucket, onInput: setBucket }),
+];
 
 const NAME = /^[\w+=,.@-]{1,64}$/;
 
 /** @param {{close: () => void, changed: () => Promise<void>}} props */
 export function CreateUser({ close, changed }) {
   const [name, setName] = useState("");
-  const [rights, setRights] = useState(/** @type {Rights} */ ("read-bucket"));
+  const [chosen, setRights] = useState(/** @type {Rights} */ ("read-bucket"));
   const [bucket, setBucket] = useState("");
+  // The name matters only to a caller who may create some users and not others.
+  const checked = !may("iam:CreateAccessKey") && NAME.test(name) ? name : "user";
+  const { data, error } = useLoaded((signal) => readGrantable("User", checked, signal), [checked]);
+  const [mayCreate, mayCreateKey] = useMay(["CreateUser", "CreateAccessKey"].map((action) => [action, { UserName: checked }]));
+  const isDenied = checked === name && mayCreate === false;
+  /** @type {[Rights, string][]} */
+  const options = [...(data?.options ?? [["read-bucket", t("rights.read-bucket")]]), ["none", t("rights.none")]];
+  const rights = options.some(([one]) => one === chosen) ? chosen : options[0][0];
   const run = async () => {
+    if (needsBucket(rights)) await permissionsOn(bucket);
     await iam("CreateUser", { UserName: name });
     try {
       await allow("User", name, rights, bucket.trim());
+      if (!mayCreateKey) return;
       const { AccessKey: key } = await iam("CreateAccessKey", { UserName: name });
       openDialog((end) => h(NewKey, { newKey: key, name, close: end }));
     } catch (error) {
       // All or nothing, so that the corrected form can be sent again.
-      await deleteUser(name).catch(() => say(t("user.incomplete", { name: quoted(name) }), { isError: true }));
+      await deleteHolder("User", name).catch(() => say(t("user.incomplete", { name: quoted(name) }), { isError: true }));
       throw error;
     } finally {
       await changed();
     }
   };
+  const isChecked = Boolean(data ?? error) && mayCreate !== undefined && !isDenied;
   return h(
     Dialog,
     {
@@ -130,15 +145,16 @@ export function CreateUser({ close, changed }) {
       action: t("create"),
       close,
       run,
-      isReady: NAME.test(name) && (!needsBucket(rights) || Boolean(bucket.trim())),
+      isReady: NAME.test(name) && isChecked && (!needsBucket(rights) || Boolean(bucket.trim())),
     },
     h(Field, {
       label: t("name"),
       value: name,
       onInput: setName,
       autofocus: true,
-      problem: name && !NAME.test(name) ? t("user.name-rule") : "",
+      problem: name && !NAME.test(name) ? t("user.name-rule") : isDenied ? t("user.name-denied") : "",
     }),
-    h(RightsFields, { rights, setRights, bucket, setBucket }),
+    h(RightsFields, { options, error: data?.error ?? error, rights, setRights, bucket, setBucket }),
+    checked === name && mayCreate && !mayCreateKey && h("p", { class: "note" }, t("user.no-key")),
   );
 }

@@ -1,7 +1,7 @@
 // The list of IAM users with their policies, groups and access keys.
 
 import { formatTime, quoted } from "../format.js";
-import { listAll } from "../iam.js";
+import { listAll, listKeys } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { openDialog } from "../parts/dialog.js";
 import { Icon } from "../parts/icon.js";
@@ -13,6 +13,7 @@ import { go, href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
 import { language, t } from "../texts.js";
+import { AllKeys, AllKeysLink } from "./all_keys.js";
 import { Groups } from "./groups.js";
 import { CreateUser } from "./new_user.js";
 
@@ -22,14 +23,19 @@ const PAGE_ROWS = 25;
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place }) {
-  const { find = "" } = place.query;
+  const { find = "", view } = place.query;
+  return h(view === "keys" ? AllKeys : Users, { find });
+}
+
+/** @param {{find: string}} props */
+function Users({ find }) {
   const loaded = useLoaded((signal) => /** @type {Promise<User[]>} */ (listAll("ListUsers", "Users", {}, signal)), []);
   const create = () => openDialog((close) => h(CreateUser, { close, changed: loaded.reload }));
-  const button = h(Button, { kind: "main", icon: "plus", onClick: create }, t("user.create"));
+  const button = may("iam:CreateUser") && h(Button, { kind: "main", icon: "plus", onClick: create }, t("user.create"));
   return h(
     "div",
     { class: "page" },
-    h(Heading, { title: t("nav.people"), name: t("nav.people") }, button),
+    h(Heading, { title: t("nav.people"), name: t("nav.people") }, h(AllKeysLink, null), button),
     showLoaded(loaded, (users) => {
       if (!users.length) return h(Empty, { icon: "user", title: t("user.none") }, h("p", null, t("user.none.about")), button);
       const shown = users.filter(({ UserName }) => UserName.toLowerCase().includes(find.toLowerCase()));
@@ -46,7 +52,7 @@ export function Page({ place }) {
 }
 
 /**
- * Each row costs four IAM requests, so rows are shown in pages.
+ * Each row costs four requests, so rows are shown in pages.
  *
  * @param {{users: User[]}} props
  */
@@ -90,9 +96,8 @@ function readColumns(UserName, signal) {
   const columns = [
     policies.then(([attached, inline]) => [...attached.map((policy) => policy.PolicyName), ...inline]),
     list("ListGroupsForUser", "Groups").then((groups) => groups.map((group) => group.GroupName)),
-    list("ListAccessKeys", "AccessKeyMetadata").then((keys) => {
-      const active = keys.filter((key) => key.Status === "Active").length;
-      const inactive = keys.length - active;
+    listKeys({ user: UserName, limit: 1 }, signal).then(({ active, total }) => {
+      const inactive = total - active;
       return [active && t("keys.active", { count: active }), inactive && t("keys.inactive", { count: inactive })].filter(Boolean);
     }),
   ];

@@ -1,7 +1,7 @@
 // Policies that many users can share: what they say, who has them, and new ones.
 
 import { quoted } from "../format.js";
-import { BUILT_IN, iam, listAll, listPolicies, readManagedPolicy } from "../iam.js";
+import { BUILT_IN, iam, listAll, listPolicies, mayIam, readBucketPermissions, readManagedPolicy } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
@@ -13,8 +13,9 @@ import { h, useState } from "../preact.js";
 import { RequestError } from "../request.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
-import { bucketPolicy } from "./new_user.js";
+import { useMay } from "./may.js";
 import { PolicyEditor, Sentences } from "./policy_text.js";
 import { PolicyWarnings, Unsupported, usePolicyWarnings } from "./policy_warnings.js";
 
@@ -22,7 +23,6 @@ import { PolicyWarnings, Unsupported, usePolicyWarnings } from "./policy_warning
 /** @typedef {{users: string[], groups: string[], roles: string[]}} HolderNames */
 /** @typedef {{VersionId: string, IsDefaultVersion: boolean}} Version */
 
-const EXAMPLE = JSON.stringify(bucketPolicy("photos", true), null, 2);
 const VERSIONS_MAX = 5;
 
 /**
@@ -68,29 +68,37 @@ export function Page() {
   const loaded = useLoaded(listPolicies, []);
   const warnings = usePolicyWarnings(loaded.data);
   const partsOf = (/** @type {ManagedPolicy} */ { Arn }) => warnings.data?.find(({ arn }) => arn === Arn)?.unsupported;
-  const create = () => openDialog((close) => h(CreatePolicy, { close, reload: loaded.reload }));
+  const own = (loaded.data ?? []).map(({ Arn }) => Arn).filter((arn) => !arn.startsWith(BUILT_IN));
+  const mayEdit = useMay(own.map((PolicyArn) => ["CreatePolicyVersion", { PolicyArn }]));
+  const mayDelete = useMay(own.map((PolicyArn) => ["DeletePolicy", { PolicyArn }]));
+  const rightsOn = (/** @type {ManagedPolicy} */ { Arn }) => ({ mayEdit: mayEdit[own.indexOf(Arn)], mayDelete: mayDelete[own.indexOf(Arn)] });
+  const create = async () => {
+    const { write: example } = await readBucketPermissions("photos").catch(() => ({ write: "" }));
+    openDialog((close) => h(CreatePolicy, { example, close, reload: loaded.reload }));
+  };
   return h(
     "div",
     { class: "page" },
     h(
       Heading,
       { title: t("nav.policies"), name: t("nav.policies"), about: t("policies.about") },
-      h(Button, { kind: "main", icon: "plus", onClick: create }, t("policy.create")),
+      may("iam:CreatePolicy") && h(Button, { kind: "main", icon: "plus", onClick: () => void create() }, t("policy.create")),
     ),
     h(PolicyWarnings, { loaded: warnings }),
     showLoaded(loaded, (policies) =>
       h(
         "ul",
         { class: "lines policies" },
-        policies.map((policy) => h(Row, { policy, unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn })),
+        policies.map((policy) => h(Row, { policy, ...rightsOn(policy), unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn })),
       ),
     ),
   );
 }
 
-/** @param {{policy: ManagedPolicy, unsupported?: string[], reload: () => Promise<void>}} props */
-function Row({ policy, unsupported, reload }) {
-  const { PolicyName: name, Arn, AttachmentCount: count = 0 } = policy;
+/** @param {{policy: ManagedPolicy, unsupported?: string[], mayEdit?: boolean, mayDelete?: boolean, reload: () => Promise<void>}} props */
+function Row({ policy, unsupported, mayEdit, mayDelete, reload }) {
+  const { PolicyName: name, Arn, AttachmentCount: count = 0, PermissionsBoundaryUsageCount: boundaries = 0 } = policy;
+  const isDeletable = mayDelete && !count && !boundaries;
   const isOurs = Arn.startsWith(BUILT_IN);
   const show = () => openDialog((close) => h(Details, { policy, unsupported, close, reload }));
   const remove = () =>
@@ -118,12 +126,12 @@ function Row({ policy, unsupported, reload }) {
       unsupported && h("span", { class: "state warn" }, t("unsupported.badge")),
       h("span", { class: "quiet" }, t("policy.uses", { count })),
     ),
-    !isOurs &&
+    (mayEdit || isDeletable) &&
       h(Menu, {
         label: t("actions-for", { name }),
         actions: [
-          { text: t("policy.edit"), icon: "policy", run: show },
-          { text: `${t("delete")}…`, icon: "trash", isDanger: true, run: remove },
+          mayEdit && { text: t("policy.edit"), icon: "policy", run: show },
+          isDeletable && { text: `${t("delete")}…`, icon: "trash", isDanger: true, run: remove },
         ],
       }),
   );
@@ -144,8 +152,15 @@ async function deletePolicy({ Arn: PolicyArn, PolicyName }) {
 }
 
 /** @param {{policy: ManagedPolicy, unsupported?: string[], close: () => void, reload: () => Promise<void>}} props */
-function Details({ policy: { Arn: arn, PolicyName: name }, unsupported, close, reload }) {
-  const loaded = useLoaded((signal) => Promise.all([readManagedPolicy(arn, signal), readHolders(arn, signal)]), [arn]);
+function Details({ policy, unsupported, close, reload }) {
+  const { Arn: arn, PolicyName: name, AttachmentCount: count = 0, PermissionsBoundaryUsageCount: boundaries = 0 } = policy;
+  const read = (/** @type {AbortSignal} */ signal) =>
+    Promise.all([
+      readManagedPolicy(arn, signal),
+      readHolders(arn, signal).catch(() => undefined),
+      mayIam([["CreatePolicyVersion", { PolicyArn: arn }]], signal),
+    ]);
+  const loaded = useLoaded(read, [arn]);
   const save = async (/** @type {string} */ text) => {
     await saveVersion(arn, text);
     say(t("policy.saved"));
@@ -157,16 +172,17 @@ function Details({ policy: { Arn: arn, PolicyName: name }, unsupported, close, r
       { title: name, close, isWide: true },
       showLoaded(loaded, () => null),
     );
-  const [text, holders] = loaded.data;
-  const who = h(Holders, { ...holders, close });
-  if (!arn.startsWith(BUILT_IN))
+  const [text, holders, [mayEdit]] = loaded.data;
+  const who = holders && h(Holders, { ...holders, count, boundaries, close });
+  if (mayEdit && !arn.startsWith(BUILT_IN))
     return h(PolicyEditor, { title: name, text, close, save, key: "editor" }, who, h(Unsupported, { parts: unsupported }));
-  return h(Dialog, { title: name, close, isWide: true }, who, h(Sentences, { policy: JSON.parse(text) }));
+  return h(Dialog, { title: name, close, isWide: true }, who, h(Sentences, { policy: JSON.parse(text) }), h(Unsupported, { parts: unsupported }));
 }
 
-/** @param {HolderNames & {close: () => void}} props */
-function Holders({ users, groups, roles, close }) {
-  if (!users.length && !groups.length && !roles.length) return h("p", { class: "quiet" }, t("policy.nobody"));
+/** @param {HolderNames & {count: number, boundaries: number, close: () => void}} props `count` includes LDAP users and groups */
+function Holders({ users, groups, roles, count, boundaries, close }) {
+  const ldap = count - users.length - groups.length - roles.length;
+  if (!count && !boundaries) return h("p", { class: "quiet" }, t("policy.nobody"));
   return h(
     "p",
     null,
@@ -175,11 +191,13 @@ function Holders({ users, groups, roles, close }) {
     users.map((name) => [h("a", { href: href("person", name), onClick: close, key: name }, h(Name, null, name)), " "]),
     groups.map((name) => `${t("policy.group", { name: quoted(name) })} `),
     roles.map((name) => `${t("policy.role", { name: quoted(name) })} `),
+    ldap > 0 && `${t("policy.ldap", { count: ldap })} `,
+    boundaries > 0 && t("policy.boundaries", { count: boundaries }),
   );
 }
 
-/** @param {{close: () => void, reload: () => Promise<void>}} props */
-function CreatePolicy({ close, reload }) {
+/** @param {{example: string, close: () => void, reload: () => Promise<void>}} props */
+function CreatePolicy({ example, close, reload }) {
   const [name, setName] = useState("");
   const save = async (/** @type {string} */ text) => {
     await iam("CreatePolicy", { PolicyName: name, PolicyDocument: text });
@@ -187,7 +205,7 @@ function CreatePolicy({ close, reload }) {
   };
   return h(
     PolicyEditor,
-    { title: t("policy.create"), text: EXAMPLE, isNew: true, close, save },
+    { title: t("policy.create"), text: example, isNew: true, close, save },
     h(Field, { label: t("name"), value: name, onInput: setName, autofocus: true, required: true }),
   );
 }

@@ -10,8 +10,9 @@ import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
-import { useSession } from "../state/session.js";
+import { session } from "../state/session.js";
 import { t } from "../texts.js";
+import { useMay } from "./may.js";
 
 /** @typedef {import("../iam.js").RefusedRequest} RefusedRequest */
 
@@ -37,14 +38,39 @@ export function Page() {
     ),
     showLoaded(loaded, (rows) =>
       rows.length
-        ? h(Table, { rows })
+        ? h(Denials, { rows })
         : h(Empty, { icon: "check", title: t("refused.none") }, h("p", null, t("refused.none.about"))),
     ),
   );
 }
 
+/** @param {string} arn */
+const nameIn = (arn) => arn.split(/[:/]/).at(-1) ?? arn;
+
+/**
+ * A user of another account is not the user of the same name in this one.
+ *
+ * @param {string} arn
+ */
+const isOwnUser = (arn) => arn.startsWith(`arn:aws:iam::${session.get()?.user?.account_id}:user/`);
+
 /** @param {{rows: RefusedRequest[]}} props */
-const Table = ({ rows }) =>
+function Denials({ rows }) {
+  const users = [...new Set(rows.map((row) => row.PrincipalArn))].filter(isOwnUser);
+  const mayOpen = useMay(users.map((arn) => ["GetUser", { UserName: nameIn(arn) }]));
+  const maySimulate = useMay(users.map((arn) => ["SimulatePrincipalPolicy", { PolicySourceArn: arn }]));
+  const mayAllow = useMay(users.map((arn) => ["PutUserPolicy", { UserName: nameIn(arn) }]));
+  const rightsOn = (/** @type {string} */ arn) => {
+    const at = users.indexOf(arn);
+    return { mayOpen: mayOpen[at], maySimulate: mayOpen[at] && maySimulate[at], mayAllow: mayAllow[at] };
+  };
+  return h(Table, { rows, rightsOn });
+}
+
+/** @typedef {{mayOpen?: boolean, maySimulate?: boolean, mayAllow?: boolean}} Rights on the user of a row */
+
+/** @param {{rows: RefusedRequest[], rightsOn: (arn: string) => Rights}} props */
+const Table = ({ rows, rightsOn }) =>
   h(
     "table",
     { class: "rows denials" },
@@ -64,18 +90,21 @@ const Table = ({ rows }) =>
     h(
       "tbody",
       null,
-      rows.map((row) => h(Row, { row, key: row.RequestId + row.ActionName + row.PrincipalArn + row.Reason })),
+      rows.map((row) =>
+        h(Row, { row, ...rightsOn(row.PrincipalArn), key: row.RequestId + row.ActionName + row.PrincipalArn + row.Reason }),
+      ),
     ),
   );
 
-/** @param {{row: RefusedRequest}} props */
+/** @param {Rights & {row: RefusedRequest}} props */
 function Row({
   row: { PrincipalArn: arn, ActionName: action, ResourceArn, Reason: reason, LastRefused: at, Times: times },
+  mayOpen,
+  maySimulate,
+  mayAllow,
 }) {
-  const name = arn.split(/[:/]/).at(-1) ?? arn;
-  // A user of another account is not the user of the same name in this one.
-  const isUser = arn.startsWith(`arn:aws:iam::${useSession()?.user?.account_id}:user/`);
-  const isFixable = isUser && action.startsWith("s3:");
+  const name = nameIn(arn);
+  const isS3 = action.startsWith("s3:");
   const time = new Date(at);
   const resource = decodeURIComponent(ResourceArn);
   return h(
@@ -91,7 +120,7 @@ function Row({
     h(
       "td",
       { title: arn },
-      isUser ? h("a", { href: href("person", name) }, h(Name, null, name)) : h(Name, null, name || t("who.nobody")),
+      mayOpen ? h("a", { href: href("person", name) }, h(Name, null, name)) : h(Name, null, name || t("who.nobody")),
     ),
     h("td", { title: reason }, reason.startsWith(NOTHING_ALLOWS) ? t("test.nothing") : h(Name, null, reason)),
     h(
@@ -103,7 +132,8 @@ function Row({
     h(
       "td",
       { class: "tools below" },
-      isFixable &&
+      isS3 &&
+        maySimulate &&
         h(
           "a",
           {
@@ -113,7 +143,8 @@ function Row({
           },
           t("explain"),
         ),
-      isFixable &&
+      isS3 &&
+        mayAllow &&
         reason.startsWith(NOTHING_ALLOWS) &&
         h(
           Button,

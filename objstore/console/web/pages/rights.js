@@ -5,10 +5,14 @@ import { BUILT_IN, documentOf, iam, listAll, readManagedPolicy } from "../iam.js
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
+import { showCurrent } from "../parts/page.js";
 import { h, useState } from "../preact.js";
+import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
-import { t } from "../texts.js";
-import { allow, needsBucket, RightsFields } from "./new_user.js";
+import { language, t } from "../texts.js";
+import { useMay } from "./may.js";
+import { actor } from "./membership.js";
+import { allow, needsBucket, readGrantable, RightsFields } from "./new_user.js";
 import { Sentences } from "./policy_text.js";
 import { Unsupported, usePolicyWarnings } from "./policy_warnings.js";
 
@@ -22,7 +26,7 @@ import { Unsupported, usePolicyWarnings } from "./policy_warnings.js";
  * @param {AbortSignal} signal
  * @returns {Promise<Right[]>}
  */
-export async function readRights(kind, name, signal) {
+async function readRights(kind, name, signal) {
   const holder = { [`${kind}Name`]: name };
   const [attached, inline] = await Promise.all([
     /** @type {Promise<import("../iam.js").Attached[]>} */ (
@@ -49,9 +53,21 @@ export async function readRights(kind, name, signal) {
  */
 const originOf = ({ arn }) => t(!arn ? "policy.inline" : arn.startsWith(BUILT_IN) ? "policy.ready" : "policy.custom");
 
-/** @param {{kind: Kind, name: string, rights: Right[], act: Act, reload: () => Promise<void>}} props */
-export function RightsSection({ kind, name, rights, act, reload }) {
+/** @param {{kind: Kind, name: string, children?: import("../preact.js").ComponentChildren}} props `children` are notes */
+export function RightsSection({ kind, name, children }) {
+  const loaded = useLoaded((signal) => readRights(kind, name, signal), [kind, name]);
+  return h(
+    "section",
+    null,
+    h("h2", null, t("rights")),
+    showCurrent(loaded, (rights) => [children, h(Rights, { kind, name, rights, reload: loaded.reload })]),
+  );
+}
+
+/** @param {{kind: Kind, name: string, rights: Right[], reload: () => Promise<void>}} props */
+function Rights({ kind, name, rights, reload }) {
   const holder = { [`${kind}Name`]: name };
+  const { data: grantable } = useLoaded((signal) => readGrantable(kind, name, signal), [kind, name, language.get()]);
   const { data: warnings = [] } = usePolicyWarnings(rights);
   const arnStart = `arn:aws:iam::${useSession()?.user?.account_id}:${kind.toLowerCase()}/`;
   const isHolder = (/** @type {string} */ arn) =>
@@ -59,47 +75,44 @@ export function RightsSection({ kind, name, rights, act, reload }) {
   const partsOf = (/** @type {Right} */ right) =>
     warnings.find(({ arn, policy_name: inline }) => (right.arn ? arn === right.arn : inline === right.name && isHolder(arn)))
       ?.unsupported;
-  const remove = (/** @type {Right} */ { name: PolicyName, arn }) =>
-    arn ? iam(`Detach${kind}Policy`, { ...holder, PolicyArn: arn }) : iam(`Delete${kind}Policy`, { ...holder, PolicyName });
-  return h(
-    "section",
-    null,
-    h("h2", null, t("rights")),
-    h(
-      "div",
-      null,
-      rights.length === 0 && h("p", null, t(kind === "User" ? "rights.nothing" : "rights.nothing-group")),
-      rights.map((right) =>
+  /** @type {import("../iam.js").Question[]} */
+  const removals = rights.map(({ name: PolicyName, arn }) =>
+    arn ? [`Detach${kind}Policy`, { ...holder, PolicyArn: arn }] : [`Delete${kind}Policy`, { ...holder, PolicyName }],
+  );
+  const mayRemove = useMay(removals);
+  const add = () => grantable && openDialog((close) => h(AddRights, { kind, name, grantable, existing: rights, close, reload }));
+  return [
+    rights.length === 0 && h("p", null, t(kind === "User" ? "rights.nothing" : "rights.nothing-group")),
+    rights.map((right, at) =>
+      h(
+        "div",
+        { class: "right", key: right.arn ?? right.name },
         h(
           "div",
-          { class: "right", key: right.arn ?? right.name },
-          h(
-            "div",
-            null,
-            h("p", null, h("strong", null, h(Name, null, right.name)), " ", h("span", { class: "state" }, originOf(right))),
-            h(Sentences, { policy: JSON.parse(right.document) }),
-            h(Unsupported, { parts: partsOf(right) }),
-          ),
+          null,
+          h("p", null, h("strong", null, h(Name, null, right.name)), " ", h("span", { class: "state" }, originOf(right))),
+          h(Sentences, { policy: JSON.parse(right.document) }),
+          h(Unsupported, { parts: partsOf(right) }),
+        ),
+        mayRemove[at] &&
           h(Button, {
             kind: "quiet",
             icon: "close",
             label: t("rights.remove", { name: visible(right.name) }),
-            onClick: () => void act(() => remove(right), t("rights.removed")),
+            onClick: () => void actor(reload)(() => iam(...removals[at]), t("rights.removed")),
           }),
-        ),
-      ),
-      h(
-        Button,
-        { icon: "plus", onClick: () => openDialog((close) => h(AddRights, { kind, name, existing: rights, close, reload })) },
-        t("rights.add"),
       ),
     ),
-  );
+    Boolean(grantable?.options.length) && h(Button, { icon: "plus", onClick: add }, t("rights.add")),
+  ];
 }
 
-/** @param {{kind: Kind, name: string, existing: Right[], close: () => void, reload: () => Promise<void>}} props */
-function AddRights({ kind, name, existing, close, reload }) {
-  const [rights, setRights] = useState(/** @type {import("./new_user.js").Rights} */ ("read-bucket"));
+/**
+ * @param {{kind: Kind, name: string, grantable: import("./new_user.js").Grantable, existing: Right[], close: () => void,
+ *   reload: () => Promise<void>}} props
+ */
+function AddRights({ kind, name, grantable, existing, close, reload }) {
+  const [rights, setRights] = useState(grantable.options[0][0]);
   const [bucket, setBucket] = useState("");
   const run = async () => {
     const inline = existing.filter(({ arn }) => !arn);
@@ -109,6 +122,6 @@ function AddRights({ kind, name, existing, close, reload }) {
   return h(
     Dialog,
     { title: t("rights.add"), action: t("save"), close, run, isReady: !needsBucket(rights) || Boolean(bucket.trim()) },
-    h(RightsFields, { rights, setRights, bucket, setBucket }),
+    h(RightsFields, { ...grantable, rights, setRights, bucket, setBucket }),
   );
 }

@@ -4,7 +4,8 @@ import { h, useId } from "../preact.js";
 
 /**
  * @param {{label: string, value: string, onInput: (value: string) => void, hint?: string, problem?: string, type?: string,
- *   autocomplete?: string, autofocus?: boolean, required?: boolean, placeholder?: string, isCode?: boolean, rows?: number}} props
+ *   autocomplete?: string, autofocus?: boolean, required?: boolean, placeholder?: string, isCode?: boolean, rows?: number,
+ *   suggestions?: string[]}} props
  */
 export function Field({
   label,
@@ -19,6 +20,7 @@ export function Field({
   placeholder,
   isCode,
   rows,
+  suggestions,
 }) {
   const id = useId();
   const shared = {
@@ -39,7 +41,8 @@ export function Field({
     "div",
     { class: "field" },
     h("label", { for: id }, label),
-    rows ? h("textarea", { ...shared, rows }) : h("input", { ...shared, type, step: "any" }),
+    rows ? h("textarea", { ...shared, rows }) : h("input", { ...shared, type, step: "any", list: suggestions && `${id}-list` }),
+    suggestions && h("datalist", { id: `${id}-list` }, suggestions.map((name) => h("option", { value: name, key: name }))),
     (problem || hint) && h("p", { id: `${id}-more`, class: problem ? "problem" : "quiet" }, problem || hint),
   );
 }

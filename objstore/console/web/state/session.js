@@ -10,7 +10,8 @@ import { createStore, useStore } from "./store.js";
  * @property {string} account_id
  * @property {boolean} is_root
  * @property {boolean} is_account
- * @property {boolean} is_temporary signed in with temporary credentials, through OIDC
+ * @property {boolean} is_temporary signed in with temporary credentials, through OIDC or LDAP, or with a service account
+ * @property {boolean} [is_service_account]
  */
 
 /**
