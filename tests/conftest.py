@@ -317,12 +317,18 @@ LAUNCHER = ROOT / "tests" / "clients" / "launcher.py"
 PROGRAMS = ROOT / "tests" / "clients" / "programs"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ClientShell:
     """Runs clients of other people as a user does: a shell with the endpoint and the keys in its environment."""
 
     server: S3Server
     folder: Path
+    user_keys: tuple[str, str] | None = None
+
+    @property
+    def keys(self) -> tuple[str, str]:
+        """The access key and secret key of the clients: root's, unless `user_keys` is set."""
+        return self.user_keys or (self.server.access_key, self.server.secret_key)
 
     @property
     def secure(self) -> bool:
@@ -356,8 +362,8 @@ class ClientShell:
             "HOME": str(self.folder),
             "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ENDPOINT_URL": self.server.endpoint_url,
-            "AWS_ACCESS_KEY_ID": self.server.access_key,
-            "AWS_SECRET_ACCESS_KEY": self.server.secret_key,
+            "AWS_ACCESS_KEY_ID": self.keys[0],
+            "AWS_SECRET_ACCESS_KEY": self.keys[1],
             "AWS_DEFAULT_REGION": self.server.region,
             "AWS_REGION": self.server.region,
         }

@@ -19,7 +19,7 @@ from objstore.cluster.control.keys import SETUP_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.iam import service_accounts
 from objstore.iam.directory import Directory
-from objstore.iam.errors import InvalidSecretKey, ValidationError
+from objstore.iam.errors import Denied, InvalidSecretKey, ValidationError
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import own_user_name
 from objstore.iam.oidc_view import owner_id_of
@@ -187,7 +187,7 @@ class AccessKeysApi:
         runs = [decode_run(item) for item in await self.control.list(SETUP_KEY)]
         listing = KeyListing(request, self.identities.fixed(), runs[0].owned if runs else {})
         if asked.is_all:
-            await request.require("ListUsers")
+            await request.named("ListUsers").require("ListUsers")
             is_root = principal.caller.identity.is_root
             found = [
                 one for one in listing.find_all() if is_root or one.account == request.call.account
@@ -317,4 +317,4 @@ async def _password_key(request: IamRequest) -> tuple[LoadedEntity[Entity], Acce
         for key in held.record.keys:
             if key.access_key == name and request.directory.secret_of(name):
                 return held, key
-    raise ValidationError("Only an IAM user whose access key is its name has a password here.")
+    raise Denied("Only an IAM user whose access key is its name has a password here.")

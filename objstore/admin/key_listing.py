@@ -116,7 +116,7 @@ class KeyListing:
             if isinstance(record, ServiceAccount):
                 owner = *self._owner_of(record), record.owner_id
                 yield FoundKey(
-                    record.name, "service-account", account, *owner, *record.keys[:1], record
+                    record.name, "service-account", account, *owner, record.keys[0], record
                 )
                 continue
             user_id = record.entity_id if isinstance(record, Entity) else ""

@@ -58,7 +58,7 @@ def menu_of(principal: AdminPrincipal) -> list[str]:
 def _may_name_some(principal: AdminPrincipal, action: str) -> bool:
     """Tell whether an IAM action can be allowed for some names. The page checks the name that the user then enters."""
     caller = principal.caller
-    layers = [caller.policies, caller.session, caller.boundary and (caller.boundary,)]
+    layers = [caller.policies, caller.session, (caller.boundary,) if caller.boundary else None]
     return _decide(principal, action).statement is None and all(
         any(statement.is_allow for policy in layer for statement in policy.on(action.lower()))
         for layer in layers[caller.principal.is_account :]

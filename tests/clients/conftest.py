@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from objstore.iam.bucket_permissions import bucket_permissions
+
 MIB = 1024 * 1024
 
 
@@ -22,6 +24,20 @@ def made_bucket(s3, name):
     """A bucket for clients that make none."""
     s3.create_bucket(Bucket=name)
     return name
+
+
+@pytest.fixture
+def own_bucket(shell, made_bucket):
+    """A bucket, and the key of `user add --bucket` for it. The shell's clients use that key instead of root's."""
+    iam, policy = shell.server.client("iam"), bucket_permissions([made_bucket], may_write=True)
+    iam.create_user(UserName=made_bucket)
+    iam.put_user_policy(UserName=made_bucket, PolicyName="bucket-access", PolicyDocument=policy)
+    key = iam.create_access_key(UserName=made_bucket)["AccessKey"]
+    shell.user_keys = key["AccessKeyId"], key["SecretAccessKey"]
+    yield made_bucket
+    iam.delete_access_key(UserName=made_bucket, AccessKeyId=key["AccessKeyId"])
+    iam.delete_user_policy(UserName=made_bucket, PolicyName="bucket-access")
+    iam.delete_user(UserName=made_bucket)
 
 
 @pytest.fixture

@@ -41,7 +41,7 @@ storage:
 
 
 @pytest.fixture
-def registry(shell, made_bucket):
+def registry(shell, own_bucket):
     """The address of a running registry whose storage is the bucket."""
     require("docker-registry")
     port = free_port()
@@ -49,11 +49,11 @@ def registry(shell, made_bucket):
     (shell.folder / "registry.yml").write_text(
         CONFIGURATION.format(
             port=port,
-            access_key=server.access_key,
-            secret_key=server.secret_key,
+            access_key=shell.keys[0],
+            secret_key=shell.keys[1],
             region=server.region,
             endpoint=server.endpoint_url,
-            bucket=made_bucket,
+            bucket=own_bucket,
             secure=str(shell.secure).lower(),
         )
     )

@@ -15,11 +15,11 @@ PROGRAM = ROOT / ".venv-more-clients-duplicity" / "bin" / "duplicity"
 
 
 @pytest.fixture
-def duplicity(shell, made_bucket):
+def duplicity(shell, own_bucket):
     """Run `duplicity` on a place in a bucket; return what it printed. It wants gpg even where it encrypts nothing."""
     require("duplicity")
     require("more-clients")
-    place = f"boto3+s3://{made_bucket}/backups/home"
+    place = f"boto3+s3://{own_bucket}/backups/home"
     options = ["--s3-endpoint-url", shell.server.endpoint_url, "--no-encryption", "--volsize", "6"]
     options += ["--archive-dir", "cache", "--tempdir", ".", "--verbosity", "notice"]
 
@@ -30,7 +30,7 @@ def duplicity(shell, made_bucket):
     return call
 
 
-def test_backups_are_restored_byte_for_byte(duplicity, shell, s3, made_bucket, tree, same):
+def test_backups_are_restored_byte_for_byte(duplicity, shell, s3, own_bucket, tree, same):
     """A full backup in volumes, an incremental one, verification, both restored, the older chain removed."""
     duplicity("full", "tree", "PLACE")
     (tree / "one").write_bytes(b"changed")
@@ -41,6 +41,6 @@ def test_backups_are_restored_byte_for_byte(duplicity, shell, s3, made_bucket, t
     assert same(tree, shell.folder / "back")
     duplicity("full", "tree", "PLACE")
     duplicity("remove-all-but-n-full", "1", "--force", "PLACE")
-    volumes = s3.list_objects_v2(Bucket=made_bucket, Prefix="backups/home/")["Contents"]
+    volumes = s3.list_objects_v2(Bucket=own_bucket, Prefix="backups/home/")["Contents"]
     assert not [entry["Key"] for entry in volumes if "inc" in entry["Key"]]
     duplicity("verify", "--compare-data", "PLACE", "tree")

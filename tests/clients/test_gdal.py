@@ -49,13 +49,13 @@ def checksums(described: str) -> list[int]:
     return [band["checksum"] for band in json.loads(described)["bands"]]
 
 
-def test_rasters_in_a_bucket(gdal, shell, s3, made_bucket, raster):
+def test_rasters_in_a_bucket(gdal, shell, s3, own_bucket, raster):
     """A tiled picture of several parts is written to the bucket, read there by windows, copied back and removed."""
-    place = f"/vsis3/{made_bucket}/maps/a b.tif"
+    place = f"/vsis3/{own_bucket}/maps/a b.tif"
     gdal("gdal_translate", "-q", "-co", "TILED=YES", raster, "here.tif")
     gdal("gdal_translate", "-q", "-co", "TILED=YES", raster, place)
     ours = (shell.folder / "here.tif").read_bytes()
-    stored = s3.get_object(Bucket=made_bucket, Key="maps/a b.tif")
+    stored = s3.get_object(Bucket=own_bucket, Key="maps/a b.tif")
     assert stored["ETag"].endswith('-2"')
     assert stored["Body"].read() == ours
     told = checksums(gdal("gdalinfo", "-json", "-checksum", place))
@@ -65,4 +65,4 @@ def test_rasters_in_a_bucket(gdal, shell, s3, made_bucket, raster):
     gdal("gdal_translate", "-q", *window, raster, "expected.raw")
     assert (shell.folder / "there.raw").read_bytes() == (shell.folder / "expected.raw").read_bytes()
     gdal("gdalmanage", "delete", place)
-    assert "Contents" not in s3.list_objects_v2(Bucket=made_bucket)
+    assert "Contents" not in s3.list_objects_v2(Bucket=own_bucket)

@@ -27,10 +27,10 @@ dbs:
 """
 
 
-def test_a_database_is_kept_and_restored(shell, s3, made_bucket):
+def test_a_database_is_kept_and_restored(shell, s3, own_bucket):
     """Rows written while it runs are in the database that is made from the bucket alone."""
     require("litestream")
-    place = {"folder": shell.folder, "bucket": made_bucket, "endpoint": shell.server.endpoint_url}
+    place = {"folder": shell.folder, "bucket": own_bucket, "endpoint": shell.server.endpoint_url}
     (shell.folder / "litestream.yml").write_text(CONFIGURATION.format(**place))
     # It does not start with AWS_CA_BUNDLE.
     trusting = {"SSL_CERT_FILE": shell.authority, "AWS_CA_BUNDLE": ""} if shell.secure else {}
@@ -53,7 +53,7 @@ def test_a_database_is_kept_and_restored(shell, s3, made_bucket):
             output = (shell.folder / "log").read_text
             wait_until(
                 lambda: (
-                    s3.list_objects_v2(Bucket=made_bucket).get("KeyCount")
+                    s3.list_objects_v2(Bucket=own_bucket).get("KeyCount")
                     or process.poll() is not None
                 ),
                 output,

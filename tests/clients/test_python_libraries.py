@@ -33,9 +33,9 @@ def run(shell):
     return call
 
 
-def test_aiobotocore_calls_at_once(run, bucket):
+def test_aiobotocore_calls_at_once(run, own_bucket):
     """Hundreds of calls in flight on one loop, parts out of order, streams; of 30 creators one wins (s3 rule 4.5.4)."""
-    run("aiobotocore", bucket)
+    run("aiobotocore", own_bucket)
 
 
 def test_aioboto3_transfers(run, name):
@@ -43,9 +43,9 @@ def test_aioboto3_transfers(run, name):
     run("aioboto3", name, home="more-clients-aioboto3")
 
 
-def test_smart_open_streams_of_unknown_length(run, bucket):
+def test_smart_open_streams_of_unknown_length(run, own_bucket):
     """Parts sent while the file grows, reads at places, and an abort that leaves no upload."""
-    run("smart_open", bucket)
+    run("smart_open", own_bucket)
 
 
 def test_fsspec_with_all_settings_named(run, name):
@@ -53,37 +53,37 @@ def test_fsspec_with_all_settings_named(run, name):
     run("fsspec", name)
 
 
-def test_zarr_arrays(run, bucket):
+def test_zarr_arrays(run, own_bucket):
     """Arrays in many small objects, sharded too, through fsspec and through obstore."""
-    run("zarr", bucket, home="more-clients")
+    run("zarr", own_bucket, home="more-clients")
 
 
-def test_pyarrow_datasets(run, bucket):
+def test_pyarrow_datasets(run, own_bucket):
     """Many files written at once, and partitions rewritten with listing and bulk deletes inside."""
-    run("pyarrow_dataset", bucket)
+    run("pyarrow_dataset", own_bucket)
 
 
-def test_polars_frames(run, bucket):
+def test_polars_frames(run, own_bucket):
     """Parquet, CSV and Arrow files streamed out in parts, and scanned by ranges, globs and partitions."""
-    run("polars", bucket, home="more-clients")
+    run("polars", own_bucket, home="more-clients")
 
 
-def test_duckdb_with_its_own_client(run, bucket):
+def test_duckdb_with_its_own_client(run, own_bucket):
     """The httpfs extension: parts, ranges, globs and partitions, in SQL."""
-    run("duckdb_httpfs", bucket, home="more-clients")
+    run("duckdb_httpfs", own_bucket, home="more-clients")
 
 
-def test_duckdb_through_fsspec(run, bucket):
+def test_duckdb_through_fsspec(run, own_bucket):
     """What a user does where the extension cannot be installed."""
-    run("duckdb", bucket, home="more-clients")
+    run("duckdb", own_bucket, home="more-clients")
 
 
-def test_delta_writers_race(run, bucket):
+def test_delta_writers_race(run, own_bucket):
     """s3 rule 4.5.4: commits rest on If-None-Match alone; of two racing writers no commit is lost and none is torn."""
-    run("deltalake", bucket, home="more-clients")
+    run("deltalake", own_bucket, home="more-clients")
 
 
 @pytest.mark.parametrize("io", ["pyarrow.PyArrowFileIO", "fsspec.FsspecFileIO"])
-def test_iceberg_tables(run, bucket, io):
+def test_iceberg_tables(run, own_bucket, io):
     """Tables with Iceberg snapshots; a writer with old metadata notices, tries again and loses nothing."""
-    run("pyiceberg", bucket, f"pyiceberg.io.{io}", home="more-clients")
+    run("pyiceberg", own_bucket, f"pyiceberg.io.{io}", home="more-clients")

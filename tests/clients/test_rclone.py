@@ -21,8 +21,7 @@ def rclone(shell):
         "RCLONE_CONFIG_STORE_TYPE": "s3",
         "RCLONE_CONFIG_STORE_PROVIDER": "Other",
         "RCLONE_CONFIG_STORE_ENDPOINT": shell.server.endpoint_url,
-        "RCLONE_CONFIG_STORE_ACCESS_KEY_ID": shell.server.access_key,
-        "RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY": shell.server.secret_key,
+        "RCLONE_CONFIG_STORE_ENV_AUTH": "true",
         "RCLONE_S3_UPLOAD_CUTOFF": "5Mi",
         "RCLONE_S3_CHUNK_SIZE": "5Mi",
         "AWS_CA_BUNDLE": "",
@@ -65,34 +64,32 @@ def test_copy_move_and_sync(rclone, shell, name, tree, same):
     rclone("purge", f"store:{name}")
 
 
-def test_streams_and_copies_on_the_server(rclone, shell, name, tree, same):
+def test_streams_and_copies_on_the_server(rclone, shell, own_bucket, tree, same):
     """One file over several connections at once, an upload of unknown length, and a server-side copy in parts."""
-    rclone("mkdir", f"store:{name}")
-    rclone("copy", str(tree), f"store:{name}/t")
+    rclone("copy", str(tree), f"store:{own_bucket}/t")
     parallel = ("--multi-thread-cutoff", "5M", "--multi-thread-streams", "4")
-    rclone("copy", *parallel, f"store:{name}/t", str(shell.folder / "back"))
+    rclone("copy", *parallel, f"store:{own_bucket}/t", str(shell.folder / "back"))
     assert same(tree, shell.folder / "back")
     body = (tree / "big.bin").read_bytes()
-    rclone("rcat", "--streaming-upload-cutoff", "1M", f"store:{name}/piped", stdin=body)
+    rclone("rcat", "--streaming-upload-cutoff", "1M", f"store:{own_bucket}/piped", stdin=body)
     copying = ("--s3-copy-cutoff", "6M")
-    rclone("copyto", *copying, f"store:{name}/piped", f"store:{name}/copied")
-    rclone("copyto", f"store:{name}/copied", str(shell.folder / "copied"))
+    rclone("copyto", *copying, f"store:{own_bucket}/piped", f"store:{own_bucket}/copied")
+    rclone("copyto", f"store:{own_bucket}/copied", str(shell.folder / "copied"))
     assert (shell.folder / "copied").read_bytes() == body
-    rclone("purge", f"store:{name}")
 
 
-def test_old_versions(rclone, shell, s3, made_bucket):
+def test_old_versions(rclone, shell, s3, own_bucket):
     """`--s3-versions` shows what was overwritten and deleted, and each of them can be read."""
-    s3.put_bucket_versioning(Bucket=made_bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_bucket_versioning(Bucket=own_bucket, VersioningConfiguration={"Status": "Enabled"})
     for text in ("first", "second"):
         (shell.folder / "note.txt").write_text(text)
-        rclone("copyto", "--ignore-times", "note.txt", f"store:{made_bucket}/note.txt")
-    listed = rclone("lsf", "--s3-versions", f"store:{made_bucket}").splitlines()
+        rclone("copyto", "--ignore-times", "note.txt", f"store:{own_bucket}/note.txt")
+    listed = rclone("lsf", "--s3-versions", f"store:{own_bucket}").splitlines()
     assert len(listed) == 2
     assert "note.txt" in listed
     (old,) = (line for line in listed if line != "note.txt")
-    assert rclone("cat", "--s3-versions", f"store:{made_bucket}/{old}") == "first"
-    assert rclone("cat", f"store:{made_bucket}/note.txt") == "second"
-    rclone("deletefile", f"store:{made_bucket}/note.txt")
-    assert rclone("lsf", f"store:{made_bucket}") == ""
-    assert len(rclone("lsf", "--s3-versions", f"store:{made_bucket}").splitlines()) == 2
+    assert rclone("cat", "--s3-versions", f"store:{own_bucket}/{old}") == "first"
+    assert rclone("cat", f"store:{own_bucket}/note.txt") == "second"
+    rclone("deletefile", f"store:{own_bucket}/note.txt")
+    assert rclone("lsf", f"store:{own_bucket}") == ""
+    assert len(rclone("lsf", "--s3-versions", f"store:{own_bucket}").splitlines()) == 2

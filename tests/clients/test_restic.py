@@ -11,11 +11,11 @@ from tests.needs import require
 pytestmark = pytest.mark.transports("https")
 
 
-def test_backups(shell, name, tree, same):
+def test_backups(shell, own_bucket, tree, same):
     """Two backups, one forgotten with its data, the rest verified in full and restored byte for byte."""
     require("restic")
     settings = {
-        "RESTIC_REPOSITORY": f"s3:{shell.server.endpoint_url}/{name}",
+        "RESTIC_REPOSITORY": f"s3:{shell.server.endpoint_url}/{own_bucket}",
         "RESTIC_PASSWORD": "a test",
     }
     trusted = ["--cacert", shell.authority] if shell.secure else []

@@ -38,9 +38,9 @@ def test_trees(s5cmd, shell, name, tree, same):
     s5cmd("rb", f"s3://{name}")
 
 
-def test_parts_streams_and_copies_on_the_server(s5cmd, shell, made_bucket, tree, same):
+def test_parts_streams_and_copies_on_the_server(s5cmd, shell, own_bucket, tree, same):
     """Parts up and ranges down at once, a pipe of unknown length, copies and moves of odd names, sync with removal."""
-    place = f"s3://{made_bucket}"
+    place = f"s3://{own_bucket}"
     body = (tree / "big.bin").read_bytes()
     s5cmd("cp", "--part-size", "5", "--concurrency", "3", f"{tree}/big.bin", f"{place}/big")
     s5cmd("cp", "--part-size", "5", "--concurrency", "3", f"{place}/big", "big")
@@ -64,16 +64,16 @@ def test_parts_streams_and_copies_on_the_server(s5cmd, shell, made_bucket, tree,
     assert s5cmd("du", f"{place}/t/*").startswith(f"{70_000 + 12 * MIB + 1} bytes in 3 objects")
 
 
-def test_thousands_in_one_run(s5cmd, shell, s3, made_bucket):
+def test_thousands_in_one_run(s5cmd, shell, s3, own_bucket):
     """A list of commands in one process, 256 of them at once; then deletion in calls of a thousand keys."""
-    place = f"s3://{made_bucket}"
+    place = f"s3://{own_bucket}"
     (shell.folder / "body").write_bytes(b"body")
     lines = "".join(f"cp body {place}/many/{number:05}\n" for number in range(MANY))
     s5cmd("run", stdin=lines.encode())
     assert len(s5cmd("ls", f"{place}/many/*").splitlines()) == MANY
     assert s5cmd("cat", f"{place}/many/01199") == "body"
     s5cmd("rm", f"{place}/many/*")
-    assert "Contents" not in s3.list_objects_v2(Bucket=made_bucket)
+    assert "Contents" not in s3.list_objects_v2(Bucket=own_bucket)
 
 
 def test_versions_and_presigned_urls(s5cmd, shell, s3, made_bucket):

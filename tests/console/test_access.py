@@ -13,7 +13,7 @@ from tests.console.conftest import sign_in
 from tests.console.test_people import status_of
 from tests.kit.machines.legacy_policies import UNSUPPORTED_KEY, legacy_server
 
-READS = re.compile(r"/api/v1/(may|iam/(Get|List)\w+)$")
+READS = re.compile(r"/api/v1/(may|may-iam|iam/(Get|List)\w+)$")
 CORS = [
     {"ID": "site", "AllowedOrigins": ["https://a.example"], "AllowedMethods": ["GET"]},
     {"AllowedOrigins": ["*"], "AllowedMethods": ["POST"], "AllowedHeaders": ["x-a"]},

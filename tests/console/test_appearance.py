@@ -18,6 +18,7 @@ PLACES = (
     "shares",
     "keys",
     "people",
+    "people?view=keys",
     "person/BUCKET",
     "group/BUCKET-group",
     "policies",

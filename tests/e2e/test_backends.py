@@ -27,6 +27,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.kit.clients.access_keys import check_access_keys
 from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.compressed_objects import check_compression
@@ -190,6 +191,7 @@ def test_backend(backend, workers, code):
         check_rejected_requests(store)
         check_backup_record(store, Path(folder))
         check_iam_changes(store)
+        check_access_keys(store)
         check_catalog_metrics(store, is_replicated=backend != "single")
         check_jobs(store)
         check_failing_job(store, code / "fail")

@@ -28,9 +28,11 @@ ABOUT_THE_CALLER = {
         "GET policy-warnings",
         "GET feature-level",
     ),
+    *("POST may-iam", "GET access-keys/options", "GET bucket-permissions"),
     *("POST sts/GetCallerIdentity", "POST sts/GetSessionToken"),
 }
 """Anyone may call these; they only show what the caller may see."""
+ON_KEYS = {"GET access-keys", *(f"{one} service-accounts" for one in ("POST", "PUT", "DELETE"))}
 
 
 async def without_policy(root):
@@ -98,6 +100,7 @@ async def prepared(web):
         "ActionNames": ["s3:GetObject"],
         "AccessKeyId": victim.keys[0],
         "id": link["id"],
+        "service_account": (await root.do("service-accounts", user="victim"))["access_key"],
         "restore": restore["id"],
     }
 
@@ -108,10 +111,16 @@ async def call_everything(root, caller, named):
     target = {"bucket": "box", "key": "secret"}
     documents = {"shares": target, "may": {"questions": [{"action": "s3:GetObject", **target}]}}
     documents["sts/AssumeRole"] = {name: named[name] for name in ("RoleArn", "RoleSessionName")}
+    documents["may-iam"] = {"questions": [{"action": "ListUsers"}]}
     documents["lifecycle-preview"] = {"bucket": "box"}
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
     queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories", "deleted-keys")}
     queries |= {name: {"bucket": "box"} for name in ("restores", "restores/{id}", "restore-window")}
+    queries["bucket-permissions"] = {"bucket": "box"}
+    queries["access-keys"] = queries["access-keys/options"] = {"user": "victim"}
+    queries["service-accounts"] = {"access_key": named["service_account"]}
+    documents["POST service-accounts"] = {"user": "victim"}
+    documents["service-accounts"] = queries["service-accounts"] | {"status": "inactive"}
     queries["warehouses/{bucket}/table"] = {"namespace": "a", "name": "b"}
     documents["warehouses/{bucket}/rollback"] = {"namespace": "a", "name": "b", "snapshot": "c"}
     documents["restores"] = {"bucket": "box", "at": "2020-01-01T00:00:00Z"}
@@ -122,6 +131,7 @@ async def call_everything(root, caller, named):
         name = path.strip("/")
         for method in map(str.upper, methods):
             document = named if name.startswith("iam/") else documents.get(name, {})
+            document = documents.get(f"{method} {name}", document)
             answers[f"{method} {name}"] = await caller.api(
                 method,
                 name.format(
@@ -142,7 +152,8 @@ async def state(root):
     reads = [name for name in RESOLVERS if name.startswith(("List", "Get"))]
     reads.remove("ListRefusedRequests")
     found = [await root.api("POST", f"iam/{name}", named) for name in reads]
-    return found, await root.api("GET", "shares")
+    keys = await root.api("GET", "access-keys", user="victim")
+    return found, keys, await root.api("GET", "shares")
 
 
 def assert_reveals_nothing(answers, named):
@@ -186,7 +197,8 @@ def test_another_tenant_only_reaches_its_own_account(run, kind):
         before = await state(root)
         answers = await call_everything(root, caller, named)
         allowed = {name for name, (status, _) in answers.items() if status != 403}
-        assert {name for name in allowed if "iam/" not in name} <= ABOUT_THE_CALLER
+        assert {name for name in allowed if "iam/" not in name} <= ABOUT_THE_CALLER | ON_KEYS
+        assert {answers[name][0] for name in ON_KEYS} == {404}
         assert_reveals_nothing(answers, named)
         assert await state(root) == before
 

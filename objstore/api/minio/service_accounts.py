@@ -75,7 +75,7 @@ def _change(update: _Update) -> KeyChange:
     audit.note_parameters({"Status": update.new_status}.get)
     return KeyChange(
         secret=update.new_secret_key or None,
-        policy=policy or None,
+        policy=None if policy in {"", "null"} else policy,
         expires=update.new_expiration,
         label=update.new_name or None,
         description=update.new_description or None,

@@ -32,7 +32,24 @@ import { ask, RequestError } from "./request.js";
 export const iam = (action, parameters = {}, signal) => ask("POST", `api/v1/iam/${action}`, parameters, signal);
 
 /**
- * Return a whole list, page by page.
+ * Yield the pages of a list.
+ *
+ * @param {string} action
+ * @param {Record<string, unknown>} parameters
+ * @param {AbortSignal} [signal]
+ * @returns {AsyncGenerator<any>}
+ */
+export async function* pagesOf(action, parameters, signal) {
+  for (let marker; ;) {
+    const page = await iam(action, { ...parameters, ...(marker ? { Marker: marker } : {}) }, signal);
+    yield page;
+    if (!page.IsTruncated) return;
+    marker = page.Marker;
+  }
+}
+
+/**
+ * Return a whole list.
  *
  * @template T
  * @param {string} action
@@ -44,12 +61,8 @@ export const iam = (action, parameters = {}, signal) => ask("POST", `api/v1/iam/
 export async function listAll(action, member, parameters = {}, signal) {
   /** @type {T[]} */
   const rows = [];
-  for (let marker; ;) {
-    const page = await iam(action, { ...parameters, ...(marker ? { Marker: marker } : {}) }, signal);
-    rows.push(...(page[member] ?? []));
-    if (!page.IsTruncated) return rows;
-    marker = page.Marker;
-  }
+  for await (const page of pagesOf(action, parameters, signal)) rows.push(...(page[member] ?? []));
+  return rows;
 }
 
 const QUESTIONS_MAX = 100;
@@ -167,6 +180,14 @@ async function deletionOf(kind, name) {
   ]);
   return [...found.flat(), [`Delete${kind}`, holder]];
 }
+
+/**
+ * Tell whether the caller may send every request that deletes a user or a group.
+ *
+ * @param {"User" | "Group"} kind
+ * @param {string} name
+ */
+export const mayDeleteHolder = async (kind, name) => (await mayIam(await deletionOf(kind, name))).every(Boolean);
 
 /**
  * Delete a user or a group. Nothing is changed unless every step is allowed.

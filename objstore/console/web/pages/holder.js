@@ -1,7 +1,7 @@
 // The page of somebody who has rights, a user or a group: the way back, the name, and the end of it.
 
 import { quoted } from "../format.js";
-import { deleteHolder } from "../iam.js";
+import { deleteHolder, mayDeleteHolder } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
@@ -9,6 +9,7 @@ import { Heading, showCurrent } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { go, href } from "../router.js";
+import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
 import { useMay } from "./may.js";
@@ -25,7 +26,8 @@ const KINDS = /** @type {const} */ ({
  */
 export function holderPage({ kind, name, loaded }, draw) {
   const { text, about } = KINDS[kind];
-  const [mayDelete] = useMay([[`Delete${kind}`, { [`${kind}Name`]: name }]]);
+  const [mayTry] = useMay([[`Delete${kind}`, { [`${kind}Name`]: name }]]);
+  const { data: mayDelete } = useLoaded(async () => mayTry && mayDeleteHolder(kind, name), [kind, name, mayTry]);
   const { user } = useSession() ?? {};
   // Deleting one's own keys would end the session halfway through.
   const isSelf = kind === "User" && !user?.is_account && user?.name.toLowerCase() === name.toLowerCase();

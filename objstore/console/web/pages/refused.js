@@ -1,7 +1,7 @@
 // Requests that were refused of late, each with the statement that did it.
 
 import { formatFullTime, formatTime, quoted, visible } from "../format.js";
-import { iam, listAll } from "../iam.js";
+import { iam, pagesOf } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
@@ -17,17 +17,32 @@ import { useMay } from "./may.js";
 /** @typedef {import("../iam.js").RefusedRequest} RefusedRequest */
 
 const ARN = "arn:aws:s3:::";
-/** How the server begins where no statement decided. */
-const NOTHING_ALLOWS = "nothing allows it";
+/** The server's reason if an Allow for the user is missing. Another one would not lift a boundary or a session policy. */
+const NOTHING_ALLOWS = "nothing allows it (identity policies)";
+const LIMITS = /** @type {const} */ ([
+  [NOTHING_ALLOWS, "test.nothing"],
+  ["nothing allows it (permissions boundary)", "refused.boundary"],
+  ["nothing allows it (session policy)", "refused.session"],
+  ["nothing allows it (bucket policy)", "refused.bucket"],
+]);
 
 /** What has a meaning in the resources of policies, written as itself. */
 const exact = (/** @type {string} */ resource) => resource.replace(/[*?$]/g, "${$&}");
 
+/** @param {AbortSignal} signal */
+async function load(signal) {
+  /** @type {RefusedRequest[]} */
+  const rows = [];
+  let isPartial = false;
+  for await (const page of pagesOf("ListRefusedRequests", {}, signal)) {
+    rows.push(...(page.RefusedRequests ?? []));
+    isPartial ||= page.SilentNodes?.length > 0;
+  }
+  return { rows, isPartial };
+}
+
 export function Page() {
-  const loaded = useLoaded(
-    (signal) => /** @type {Promise<RefusedRequest[]>} */ (listAll("ListRefusedRequests", "RefusedRequests", {}, signal)),
-    [],
-  );
+  const loaded = useLoaded(load, []);
   return h(
     "div",
     { class: "page" },
@@ -36,11 +51,12 @@ export function Page() {
       { title: t("nav.refused"), name: t("nav.refused"), about: t("refused.about") },
       h(Button, { icon: "retry", onClick: () => void loaded.reload() }, t("reload")),
     ),
-    showLoaded(loaded, (rows) =>
+    showLoaded(loaded, ({ rows, isPartial }) => [
+      isPartial && h("p", { class: "note warn" }, t("refused.partial")),
       rows.length
         ? h(Denials, { rows })
-        : h(Empty, { icon: "check", title: t("refused.none") }, h("p", null, t("refused.none.about"))),
-    ),
+        : !isPartial && h(Empty, { icon: "check", title: t("refused.none") }, h("p", null, t("refused.none.about"))),
+    ]),
   );
 }
 
@@ -106,6 +122,7 @@ function Row({
   const name = nameIn(arn);
   const isS3 = action.startsWith("s3:");
   const time = new Date(at);
+  const limit = LIMITS.find(([start]) => reason.startsWith(start));
   const resource = decodeURIComponent(ResourceArn);
   return h(
     "tr",
@@ -122,7 +139,7 @@ function Row({
       { title: arn },
       mayOpen ? h("a", { href: href("person", name) }, h(Name, null, name)) : h(Name, null, name || t("who.nobody")),
     ),
-    h("td", { title: reason }, reason.startsWith(NOTHING_ALLOWS) ? t("test.nothing") : h(Name, null, reason)),
+    h("td", { title: reason }, limit ? t(limit[1]) : h(Name, null, reason)),
     h(
       "td",
       { class: "time", title: formatFullTime(time) },
