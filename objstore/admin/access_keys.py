@@ -311,7 +311,7 @@ async def _password_key(request: IamRequest) -> tuple[LoadedEntity[Entity], Acce
     """Authorize a change of the caller's password as `mc admin user add` does, and return the user and the key."""
     name = own_user_name(request.call)
     if name is not None and _is_local(request, ""):
-        for action in ("CreateAccessKey", "UpdateAccessKey"):
+        for action in ("UpdateAccessKey", "CreateAccessKey"):
             await request.named("CreateUser").as_self_service(name).require(action, UserName=name)
         held = await request.load(Kind.USER, name)
         for key in held.record.keys:

@@ -32,7 +32,9 @@ def rclone(shell):
         settings["RCLONE_CA_CERT"] = shell.authority
 
     def run(*arguments: str, stdin: bytes = b"") -> str:
-        return shell.run("rclone", *arguments, stdin=stdin, **settings)
+        # Otherwise rclone sends CreateBucket before some uploads, which the key of one bucket denies.
+        flags = ["--s3-no-check-bucket"] if shell.user_keys else []
+        return shell.run("rclone", *flags, *arguments, stdin=stdin, **settings)
 
     return run
 

@@ -271,6 +271,7 @@ def _about(parts: GatewayParts, scope: Scope, *, is_cluster: bool) -> dict[str, 
         "is_dev": settings.dev,
         "operations": _BUILT,
         "is_cluster": is_cluster,
+        "has_minio_dialect": settings.s3.minio_dialect,
         "lacks": [],  # read by the pages of older releases
     }
 

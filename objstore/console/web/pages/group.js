@@ -10,6 +10,7 @@ import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
+import { DisabledNote } from "./groups.js";
 import { holderPage } from "./holder.js";
 import { useMay } from "./may.js";
 import { actor, ChooseName } from "./membership.js";
@@ -35,7 +36,7 @@ export function Page({ place: { bucket: name } }) {
   const act = actor(loaded.reload);
   return holderPage({ kind: "Group", name, loaded }, ({ members, isDisabled }) => [
     h(Members, { name, members, act }),
-    h(RightsSection, { kind: "Group", name }, isDisabled && h("p", { class: "note warn" }, t("group.disabled.about"))),
+    h(RightsSection, { kind: "Group", name }, isDisabled && h(DisabledNote, null)),
   ]);
 }
 

@@ -11,7 +11,7 @@ import { showLoaded } from "../parts/page.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
-import { may } from "../state/session.js";
+import { may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
 
 /** @typedef {{GroupName: string, CreateDate: string, Disabled?: boolean}} Group */
@@ -22,6 +22,10 @@ const NAME = /^[\w+=,.@-]{1,128}$/;
 export const listGroups = (signal) => /** @type {Promise<Group[]>} */ (listAll("ListGroups", "Groups", {}, signal));
 
 export const Disabled = () => h("span", { class: "state warn" }, t("group.disabled"));
+
+/** The effect of a disabled group depends on the setting `minio_dialect`. */
+export const DisabledNote = () =>
+  h("p", { class: "note warn" }, t(useSession()?.server.has_minio_dialect ? "group.disabled.denies" : "group.disabled.about"));
 
 export function Groups() {
   const loaded = useLoaded(listGroups, []);

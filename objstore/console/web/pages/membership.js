@@ -14,7 +14,7 @@ import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
 import { t } from "../texts.js";
-import { Disabled, listGroups } from "./groups.js";
+import { Disabled, DisabledNote, listGroups } from "./groups.js";
 import { useMay } from "./may.js";
 
 /** @typedef {import("./rights.js").Act} Act */
@@ -112,6 +112,7 @@ function Memberships({ user, groups, act }) {
           ),
         ),
       ),
+    groups.some((group) => group.Disabled) && h(DisabledNote, null),
     mayJoin.includes(true) && h(Button, { icon: "plus", onClick: open }, t("group.join")),
   ];
 }

@@ -24,6 +24,7 @@ import { createStore, useStore } from "./store.js";
  * @property {string[]} [website_domains]
  * @property {string[]} [operations] of S3, those that are built
  * @property {boolean} [is_cluster] absent from older nodes, which this page can reach only in a cluster
+ * @property {boolean} [has_minio_dialect]
  */
 
 /**
