@@ -71,6 +71,8 @@ def test_root_restricts_deactivates_and_deletes_a_service_account(go, console, b
     page = go("keys")
     keys = create_key(page, f"<b>{bucket}", "write-bucket", bucket)
     assert write(console, keys, bucket) == "ok"
+    heading = page.get_by_role("columnheader", name="Status").bounding_box()
+    assert heading["x"] == page.get_by_role("cell", name="Active").first.bounding_box()["x"]
     row = go(f"people?view=keys&find={keys[0]}").get_by_role("row").filter(has_text=f"<b>{bucket}")
     page.get_by_role("heading", name="All access keys").wait_for()
     form = choose(page, row, "Edit")

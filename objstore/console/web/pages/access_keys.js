@@ -68,7 +68,7 @@ export function KeyTable({ page: { keys, next }, after, setAfter, hasOwners = fa
   return [
     h(
       "table",
-      { class: "rows keys" },
+      { class: "rows key-rows" },
       h("caption", { class: "unseen" }, t("keys")),
       h(
         "thead",
@@ -144,7 +144,7 @@ function Scope({ row: { access_key: title, policy, bucket, is_read_only: isReadO
       h(Dialog, { title, close, isWide: true }, h("p", null, t("key.scope.about")), h(Sentences, { policy: JSON.parse(policy) })),
     );
   const text = bucket ? t(isReadOnly ? "key.scope.read" : "key.scope.write", { name: visible(bucket) }) : t("key.scope.policy");
-  return h("button", { type: "button", class: "link", onClick: show }, text);
+  return h("button", { type: "button", class: "link key-scope", onClick: show }, text);
 }
 
 /**

@@ -27,5 +27,5 @@ export async function permissionsOn(bucket) {
 export function BucketField({ value, onInput }) {
   const { data } = useLoaded((signal) => listBuckets({}, signal), []);
   const suggestions = data?.buckets.map(({ name }) => name) ?? [];
-  return h(Field, { label: t("bucket"), value, onInput, suggestions, required: true });
+  return h(Field, { label: t("bucket"), value, onInput, suggestions, placeholder: t("rights.choose-bucket"), required: true });
 }

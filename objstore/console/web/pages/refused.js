@@ -151,6 +151,7 @@ function Row({
       { class: "tools below" },
       isS3 &&
         maySimulate &&
+        limit?.[1] !== "refused.session" && // The simulator knows only the user's own policies.
         h(
           "a",
           {
