@@ -102,8 +102,9 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                     "/warehouses",
                     "/feature-level",
                 }
-                # test_authorization_matrix.py calls these with a real restore.
-                is_filtered |= path.startswith("/restore")
+                # test_authorization_matrix.py calls these with a real restore or service account.
+                is_filtered |= path.startswith(("/restore", "/service-accounts"))
+                is_filtered |= path in {"/may-iam", "/access-keys/options", "/bucket-permissions"}
                 if is_own or is_filtered or path.startswith("/sts/"):
                     continue  # about himself, and what is his
                 of_bucket = {"/search", "/explain", "/bucket-access", "/access-log", "/inventories"}

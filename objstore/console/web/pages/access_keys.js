@@ -21,7 +21,12 @@ import { Sentences } from "./policy_text.js";
 /** @typedef {Api.ShownKey} Key */
 
 const TONES = { active: "good", inactive: "", expired: "warn", suspended: "warn" };
-const STATES = /** @type {const} */ ({ active: "key.on", inactive: "key.off", expired: "key.expired", suspended: "key.suspended" });
+const STATES = /** @type {const} */ ({
+  active: "key.on",
+  inactive: "key.off",
+  expired: "key.expired",
+  suspended: "key.suspended",
+});
 
 /**
  * The keys of one owner, and the buttons that add to them.
@@ -104,7 +109,7 @@ function Row({ row, hasOwners, reload }) {
   const isOurs = user?.account_id === row.account_id;
   const owner = h(Name, null, row.owner);
   const expires = row.expires ? new Date(row.expires) : undefined;
-  const facts = [t(`key.kind.${row.kind}`), row.created && t("key.made", { time: formatTime(new Date(row.created)) })];
+  const facts = [t(`key-kind.${row.kind}`), row.created && t("key.made", { time: formatTime(new Date(row.created)) })];
   const actions = actionsOn(row, isSessionKey, reload);
   return h(
     "tr",
@@ -178,7 +183,11 @@ function actionsOn(row, isSessionKey, reload) {
     );
   return [
     !isIam &&
-      row.may_update && { text: `${t("key.edit")}…`, icon: "policy", run: () => openDialog((close) => h(EditKey, { row, close, reload })) },
+      row.may_update && {
+        text: `${t("key.edit")}…`,
+        icon: "policy",
+        run: () => openDialog((close) => h(EditKey, { row, close, reload })),
+      },
     row.may_update &&
       (row.status === "active" || row.status === "suspended") && {
         text: `${t("key.disable")}…`,
@@ -186,6 +195,11 @@ function actionsOn(row, isSessionKey, reload) {
         run: () => confirm(t("key.disable.title"), t("key.disable"), deactivate),
       },
     row.may_activate && { text: t("key.enable"), icon: "play", run: () => void act(() => setActive(true), t("key.enabled")) },
-    row.may_delete && { text: `${t("delete")}…`, icon: "trash", isDanger: true, run: () => confirm(t("key.delete"), t("delete"), remove) },
+    row.may_delete && {
+      text: `${t("delete")}…`,
+      icon: "trash",
+      isDanger: true,
+      run: () => confirm(t("key.delete"), t("delete"), remove),
+    },
   ];
 }

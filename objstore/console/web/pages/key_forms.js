@@ -77,8 +77,10 @@ export function CreateKey({ user, name, options, close, reload }) {
     openDialog((end) => h(NewKey, { newKey, name, close: end }));
     await reload();
   };
-  const about = [t(`key.kind.${kind}.about`), options.has_all_iam_keys && t("key.iam-limit")].filter(Boolean).join(" ");
-  const expiryHint = lifetime ? t("key.expiry.latest", { time: formatFullTime(new Date(Date.now() + lifetime * 1000)) }) : t("key.expiry.about");
+  const about = [t(`key-kind.${kind}.about`), options.has_all_iam_keys && t("key.iam-limit")].filter(Boolean).join(" ");
+  const expiryHint = lifetime
+    ? t("key.expiry.latest", { time: formatFullTime(new Date(Date.now() + lifetime * 1000)) })
+    : t("key.expiry.about");
   return h(
     Dialog,
     { title: t("key.create"), action: t("create"), close, run, isReady: kind === "iam" || isComplete(draft) },
@@ -86,7 +88,7 @@ export function CreateKey({ user, name, options, close, reload }) {
       ? h(Choice, {
           label: t("key.kind"),
           value: kind,
-          options: kinds.map((one) => /** @type {[string, string]} */ ([one, t(`key.kind.${one}`)])),
+          options: kinds.map((one) => /** @type {[string, string]} */ ([one, t(`key-kind.${one}`)])),
           hint: about,
           onChange: setKind,
         })
@@ -128,7 +130,14 @@ export function EditKey({ row, close, reload }) {
   const expiryHint = t(row.owner_kind === "oidc" ? "key.expiry.required" : "key.expiry.about");
   return h(
     Dialog,
-    { title: t("key.edit.title", { name: row.access_key }), action: t("save"), close, run, isUnchanged, isReady: isComplete(draft) },
+    {
+      title: t("key.edit.title", { name: row.access_key }),
+      action: t("save"),
+      close,
+      run,
+      isUnchanged,
+      isReady: isComplete(draft),
+    },
     row.is_declared && h("p", { class: "note" }, t("key.declared.about")),
     h(Fields, { draft, setDraft, mayRestrict: row.may_restrict, expiryHint }),
   );

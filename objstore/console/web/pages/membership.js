@@ -88,7 +88,9 @@ function Memberships({ user, groups, act }) {
   const load = async () => others.filter((_, at) => mayJoin[at]);
   const add = (/** @type {string} */ group) => iam("AddUserToGroup", named(group));
   const open = () =>
-    openDialog((close) => h(ChooseName, { title: t("group.join"), label: t("groups"), load, add, done: t("group.added"), act, close }));
+    openDialog((close) =>
+      h(ChooseName, { title: t("group.join"), label: t("groups"), load, add, done: t("group.added"), act, close }),
+    );
   return [
     groups.length === 0 && h("p", null, t("group.in-none")),
     groups.length > 0 &&

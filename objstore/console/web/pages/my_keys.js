@@ -15,7 +15,11 @@ export function Page() {
   return h(
     "div",
     { class: "page" },
-    h(Heading, { title: t("nav.my-keys"), name: t("nav.my-keys"), about: t("my-keys.about") }, may("iam:ListUsers") && h(AllKeysLink, null)),
+    h(
+      Heading,
+      { title: t("nav.my-keys"), name: t("nav.my-keys"), about: t("my-keys.about") },
+      may("iam:ListUsers") && h(AllKeysLink, null),
+    ),
     h(AccessKeys, { name, none: t("my-keys.none"), denied }),
   );
 }

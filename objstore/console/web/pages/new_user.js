@@ -54,7 +54,9 @@ export async function allow(kind, name, rights, bucket, inline = []) {
   if (arn) await iam(`Attach${kind}Policy`, { ...holder, PolicyArn: arn });
   if (!needsBucket(rights) && rights !== "own-keys") return;
   const ownKeys = JSON.stringify(OWN_KEYS_POLICY);
-  const { read, write, earlier } = needsBucket(rights) ? await permissionsOn(bucket) : { read: ownKeys, write: ownKeys, earlier: [] };
+  const { read, write, earlier } = needsBucket(rights)
+    ? await permissionsOn(bucket)
+    : { read: ownKeys, write: ownKeys, earlier: [] };
   const taken = inline.filter(({ document }) => ![read, write, ...earlier].includes(document)).map((policy) => policy.name);
   let PolicyName = rights === "own-keys" ? "own-access-keys" : `bucket-${bucket}`;
   while (taken.includes(PolicyName)) PolicyName += "_";

@@ -29,8 +29,21 @@ export function ChangePassword({ name, isDeclared, close }) {
     { title: t("password.change"), action: t("save"), close, run, isReady },
     h("p", null, t("password.about", { name: quoted(name) })),
     isDeclared && h("p", { class: "note" }, t("key.declared.about")),
-    h(Field, { ...secret, label: t("password.current"), value: current, onInput: setCurrent, autocomplete: "current-password", autofocus: true }),
+    h(Field, {
+      ...secret,
+      label: t("password.current"),
+      value: current,
+      onInput: setCurrent,
+      autocomplete: "current-password",
+      autofocus: true,
+    }),
     h(Field, { ...secret, label: t("password.new"), value: next, onInput: setNext, hint: t("password.rule") }),
-    h(Field, { ...secret, label: t("password.again"), value: again, onInput: setAgain, problem: next.startsWith(again) ? "" : t("password.differs") }),
+    h(Field, {
+      ...secret,
+      label: t("password.again"),
+      value: again,
+      onInput: setAgain,
+      problem: next.startsWith(again) ? "" : t("password.differs"),
+    }),
   );
 }

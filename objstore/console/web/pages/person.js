@@ -16,14 +16,18 @@ import { RightsSection } from "./rights.js";
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket: name, query } }) {
-  const loaded = useLoaded(async (signal) => /** @type {User} */ ((await iam("GetUser", { UserName: name }, signal)).User), [name]);
+  const loaded = useLoaded(
+    async (signal) => /** @type {User} */ ((await iam("GetUser", { UserName: name }, signal)).User),
+    [name],
+  );
   const [maySimulate] = useMay([["SimulatePrincipalPolicy", { PolicySourceArn: `user/${name}` }]]);
   return holderPage({ kind: "User", name, loaded }, ({ Arn: arn, UserName: user, PermissionsBoundary: boundary }) => [
     h("section", null, h("h2", null, t("keys")), h(AccessKeys, { user, name: user, none: t("key.none"), key: user })),
     h(
       RightsSection,
       { kind: "User", name },
-      boundary && h("p", { class: "note" }, t("rights.boundary"), " ", h(Name, null, boundary.PermissionsBoundaryArn.replace(/.*\//, ""))),
+      boundary &&
+        h("p", { class: "note" }, t("rights.boundary"), " ", h(Name, null, boundary.PermissionsBoundaryArn.replace(/.*\//, ""))),
     ),
     h(GroupsOf, { user: name }),
     maySimulate &&

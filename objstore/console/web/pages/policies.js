@@ -71,7 +71,10 @@ export function Page() {
   const own = (loaded.data ?? []).map(({ Arn }) => Arn).filter((arn) => !arn.startsWith(BUILT_IN));
   const mayEdit = useMay(own.map((PolicyArn) => ["CreatePolicyVersion", { PolicyArn }]));
   const mayDelete = useMay(own.map((PolicyArn) => ["DeletePolicy", { PolicyArn }]));
-  const rightsOn = (/** @type {ManagedPolicy} */ { Arn }) => ({ mayEdit: mayEdit[own.indexOf(Arn)], mayDelete: mayDelete[own.indexOf(Arn)] });
+  const rightsOn = (/** @type {ManagedPolicy} */ { Arn }) => ({
+    mayEdit: mayEdit[own.indexOf(Arn)],
+    mayDelete: mayDelete[own.indexOf(Arn)],
+  });
   const create = async () => {
     const { write: example } = await readBucketPermissions("photos").catch(() => ({ write: "" }));
     openDialog((close) => h(CreatePolicy, { example, close, reload: loaded.reload }));
@@ -89,13 +92,18 @@ export function Page() {
       h(
         "ul",
         { class: "lines policies" },
-        policies.map((policy) => h(Row, { policy, ...rightsOn(policy), unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn })),
+        policies.map((policy) =>
+          h(Row, { policy, ...rightsOn(policy), unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn }),
+        ),
       ),
     ),
   );
 }
 
-/** @param {{policy: ManagedPolicy, unsupported?: string[], mayEdit?: boolean, mayDelete?: boolean, reload: () => Promise<void>}} props */
+/**
+ * @param {{policy: ManagedPolicy, unsupported?: string[], mayEdit?: boolean, mayDelete?: boolean,
+ *   reload: () => Promise<void>}} props
+ */
 function Row({ policy, unsupported, mayEdit, mayDelete, reload }) {
   const { PolicyName: name, Arn, AttachmentCount: count = 0, PermissionsBoundaryUsageCount: boundaries = 0 } = policy;
   const isDeletable = mayDelete && !count && !boundaries;
@@ -176,7 +184,13 @@ function Details({ policy, unsupported, close, reload }) {
   const who = holders && h(Holders, { ...holders, count, boundaries, close });
   if (mayEdit && !arn.startsWith(BUILT_IN))
     return h(PolicyEditor, { title: name, text, close, save, key: "editor" }, who, h(Unsupported, { parts: unsupported }));
-  return h(Dialog, { title: name, close, isWide: true }, who, h(Sentences, { policy: JSON.parse(text) }), h(Unsupported, { parts: unsupported }));
+  return h(
+    Dialog,
+    { title: name, close, isWide: true },
+    who,
+    h(Sentences, { policy: JSON.parse(text) }),
+    h(Unsupported, { parts: unsupported }),
+  );
 }
 
 /** @param {HolderNames & {count: number, boundaries: number, close: () => void}} props `count` includes LDAP users and groups */
