@@ -82,6 +82,7 @@ MAIN_PROCESS_MODULES: Final = (
     "objstore.outbound.senders.redis",
     "objstore.outbound.senders.webhook",
     "objstore.server.admin_operations",
+    "objstore.server.backends.capacity",
     "objstore.server.console.mount",
 )
 """Needed by the jobs, the admin API and the metrics, which worker processes do not run. Libraries come first, for their locks."""

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import msgspec
 
+from objstore.admin.contents import ContentsReader
 from objstore.admin.permissions import may
 from objstore.admin.policy_hints import listable_prefixes, may_in_folder
 from objstore.admin.principal import AdminPrincipal
@@ -18,6 +19,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.model.sizes import Contents
 from objstore.s3.dates import iso_date
 from objstore.s3.inputs import ListBucketsInput
 from objstore.service.buckets import BucketService
@@ -43,6 +45,8 @@ class BucketsAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     prefix: str = ""
     after: str = ""
     limit: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 200
+    with_contents: bool = False
+    """Also divide the bytes of each bucket by kind."""
 
 
 class Growth(msgspec.Struct, frozen=True):
@@ -74,6 +78,8 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     """Size of the renamed and restored versions that the quota counts together with their source, and not again."""
     used_bytes: int | None = None
     """What the quota counts: `bytes`, `upload_bytes` and `snapshot_bytes`, less `shared_bytes`."""
+    contents: Contents | None = None
+    """Only with `with_contents`."""
     quota_bytes: int | None
     quota_objects: int | None
     is_public: bool
@@ -102,6 +108,8 @@ class MayQuestion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     key: str = ""
     prefix: str | None = None
     """Instead of `key`: asks whether the action is allowed on some key directly below this prefix."""
+    is_new: bool = False
+    """Asks about a bucket that the caller is about to create."""
 
 
 class MayAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -141,6 +149,7 @@ class BucketViews:
         caller = principal.caller
         call = Call(identity=caller.identity, now=principal.now)
         samples = await read_samples(self._control, principal.now)
+        reader = ContentsReader(self._catalog) if asked.with_contents else None
         shown: list[Bucket] = []
         after: str | None = asked.after
         while after is not None:
@@ -156,7 +165,7 @@ class BucketViews:
                     or principal.may("s3:ListBucket", record)
                     or listable_prefixes(principal, record)
                 ):
-                    shown.append(await self._shown(principal, record, samples))
+                    shown.append(await self._shown(principal, record, samples, reader))
                 await asyncio.sleep(0)
                 if len(shown) == asked.limit:
                     is_last = record is found.buckets[-1]
@@ -165,7 +174,11 @@ class BucketViews:
         return Buckets(shown, None)
 
     async def _shown(
-        self, principal: AdminPrincipal, record: BucketRecord, samples: Sequence[Sample]
+        self,
+        principal: AdminPrincipal,
+        record: BucketRecord,
+        samples: Sequence[Sample],
+        reader: ContentsReader | None,
     ) -> Bucket:
         quota = record.quota or Quota()
         shown = Bucket(
@@ -191,14 +204,17 @@ class BucketViews:
             snapshot_bytes=usage.snapshot_bytes,
             shared_bytes=usage.shared_bytes,
             used_bytes=usage.used_bytes,
+            contents=None if reader is None else await reader.read(record, usage),
             growth=list(_growth(samples, record.bucket_id, usage)),
         )
 
     async def may(self, principal: AdminPrincipal, asked: MayAsked) -> MayAnswers:
-        """Check the caller's permissions. The result is false for a bucket that does not exist."""
+        """Check the caller's permissions. The result is false for a bucket that does not exist, unless `is_new` is set."""
         return MayAnswers([await self._may(principal, question) for question in asked.questions])
 
     async def _may(self, principal: AdminPrincipal, question: MayQuestion) -> bool:
+        if question.is_new:
+            return principal.may(question.action, question.bucket)
         bucket = await self._registry.find(question.bucket)
         if bucket is None:
             return False

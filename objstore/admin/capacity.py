@@ -5,25 +5,30 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
+from objstore.admin.contents import ContentsReader, add_contents
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.store import Drive, StoreView
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
-from objstore.drives.space_meter import SpaceMeter
+from objstore.drives.space_meter import FileBytes, Measurement, Space, SpaceMeter
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import NoSuchBucket
 from objstore.model.names import DriveId
-from objstore.model.objects import Usage
-from objstore.model.sizes import UsableSpace
+from objstore.model.objects import Scheme, Usage
+from objstore.model.sizes import Contents, SpaceBreakdown, UsableSpace
 from objstore.placement import Ring
 from objstore.replication.placement_report import ring_capacity
 from objstore.replication.scheme import COPIED_BYTES_MAX, SMALL_BYTES_MAX, schemes_of
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["Capacity", "capacity_operation", "usable_free"]
+__all__ = ["Capacity", "CapacityReader", "capacity_operation", "usable_free"]
+
+_CATALOG_COPIES: Final = 3
 
 
 class Capacity(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,6 +50,8 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """A drive is offline or not measured yet, or its node runs an older release."""
     usable_free: tuple[UsableSpace, ...] = ()
     """Free space after redundancy in the default storage class, by object size. Empty while a drive is offline or unmeasured."""
+    breakdown: SpaceBreakdown | None = None
+    """Where the space goes, and how much more fits. Older releases omit it."""
 
 
 def usable_free(
@@ -65,21 +72,50 @@ def usable_free(
     )
 
 
-def capacity_operation(
-    store: StoreView,
-    registry: BucketRegistry,
-    catalog: Catalog,
-    meter: SpaceMeter,
-) -> Operation:
-    async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
+def _divide(
+    contents: Contents, files: FileBytes, scheme: Scheme, catalog_copies: int
+) -> SpaceBreakdown:
+    """Divide the measured files into data and overhead. Files do not show their scheme, so the default one is assumed."""
+    logical = contents.current_bytes + contents.noncurrent_bytes
+    logical += contents.retained_bytes + contents.upload_bytes
+    in_shards = min(logical, files.shards * scheme.k // scheme.width)
+    inline = min(logical - in_shards, files.catalog // catalog_copies)
+    redundancy = (files.shards - in_shards if scheme.m else 0) + inline * (catalog_copies - 1)
+    total = sum(msgspec.structs.astuple(files))
+    return SpaceBreakdown(
+        contents=contents,
+        saved_bytes=logical - in_shards - inline,
+        redundancy_bytes=redundancy,
+        trash_bytes=files.trash,
+        other_bytes=total - in_shards - inline - redundancy - files.trash,
+        total_bytes=total,
+    )
+
+
+@dataclass(frozen=True)
+class CapacityReader:
+    """The source of the sizes that the console, `status` and `cluster status` show."""
+
+    store: StoreView
+    registry: BucketRegistry
+    catalog: Catalog
+    meter: SpaceMeter
+    trash_retention_s: float
+
+    async def read(self) -> Capacity:
+        store, reader = self.store, ContentsReader(self.catalog)
         drives, counts = await store.list_drives(), await read_drive_counts(store.control)
         usages: list[Usage] = []
-        async for bucket in registry.scan():
+        contents = Contents()
+        async for bucket in self.registry.scan():
             with suppress(NoSuchBucket):  # It was deleted after the listing.
-                usages.append(await catalog.usage(bucket))
+                usage = await self.catalog.usage(bucket)
+                contents = add_contents(contents, await reader.read(bucket, usage))
+                usages.append(usage)
             await asyncio.sleep(0)
-        space = await meter.total()
+        space = await self.meter.total()
         logical_bytes = sum(usage.logical_bytes for usage in usages)
+        usable = usable_free(store.rings.current, drives, counts, is_reduced=store.is_reduced)
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
@@ -89,10 +125,34 @@ def capacity_operation(
             logical_bytes=logical_bytes,
             physical_bytes=space.physical_bytes,
             is_physical_partial=space.is_physical_partial,
-            usable_free=usable_free(
-                store.rings.current, drives, counts, is_reduced=store.is_reduced
-            ),
+            usable_free=usable,
+            breakdown=self._breakdown(contents, space, usable),
         )
+
+    async def space(self) -> Space:
+        found = await self.read()
+        return Space(**{name: getattr(found, name) for name in Space.__struct_fields__})
+
+    def _breakdown(
+        self, contents: Contents, space: Measurement, usable: Sequence[UsableSpace]
+    ) -> SpaceBreakdown:
+        rings, found = self.store.rings, SpaceBreakdown(contents=contents)
+        if space.files is not None and not space.is_physical_partial:
+            scheme = rings.schemes.of_class(is_reduced=self.store.is_reduced)
+            is_replicated = len(rings.current.members) >= _CATALOG_COPIES
+            found = _divide(contents, space.files, scheme, _CATALOG_COPIES if is_replicated else 1)
+        return msgspec.structs.replace(
+            found,
+            age_s=space.age_s,
+            trash_retention_s=self.trash_retention_s,
+            available_bytes=usable[-1].free_bytes if usable else None,
+            available_small_bytes=usable[0].free_bytes if usable else None,
+        )
+
+
+def capacity_operation(reader: CapacityReader) -> Operation:
+    async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
+        return await reader.read()
 
     return Operation(
         method="GET",

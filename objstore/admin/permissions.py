@@ -31,6 +31,7 @@ _MENU: Final = (
     *("objstore:ExplainObject", "objstore:PutBucketQuota", "objstore:ChangeCluster"),
     *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
     *("objstore:ListTargets", "objstore:ManageTargets", "objstore:ListImports"),
+    "objstore:ReportImport",
     *("objstore:GetLoad", "objstore:ListRateLimits", "objstore:ManageRateLimits"),
     *("objstore:GetCompression", "objstore:ManageCompression"),
 )

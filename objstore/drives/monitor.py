@@ -94,6 +94,7 @@ wait times out, the catalog is kept.
 """
 PROBE_NAME: Final = "objstore-probe"
 _OTHER_DRIVE: Final = "it holds another drive of this node: restart the node to use it"
+_RETURNING: Final = "its directory is back, and is being returned to service"
 _log = structlog.get_logger("objstore.drives")
 
 
@@ -103,7 +104,10 @@ class DriveState(Enum):
     FINE = "healthy"
     BLANK = "directory was wiped"
     MISSING = "directory is missing"
-    ANOTHER = "directory was replaced: is its drive mounted?"
+    ANOTHER = (
+        "directory was replaced: is its drive mounted? "
+        "To replace a lost drive, mount an empty filesystem here or list another path"
+    )
     DAMAGED = "drive identity file is missing or belongs to another drive"
     NO_CATALOG = "its catalog files are missing"
     HUNG = HANGS
@@ -210,6 +214,8 @@ class DriveMonitor:
             while True:
                 health = await _in_thread(thread, partial(self._poll, data_dir, previous, stopped))
                 self._replicas.limit(data_dir.drive_id, lacks_room=health.lacks_room)
+                if count and health != previous:  # The first check keeps the cause of the startup.
+                    _update_cause(data_dir, health.state)
                 count = count + 1 if health == previous else 1
                 previous = health
                 if data_dir.drive is None and health.state is not DriveState.FINE:
@@ -459,6 +465,11 @@ class DriveMonitor:
         _log.info(
             "drive_returned", directory=data_dir.path, drive=data_dir.drive_id, was=instead_of
         )
+
+
+def _update_cause(data_dir: DataDirectory, state: DriveState) -> None:
+    if data_dir.drive is None:
+        data_dir.cause = _RETURNING if state is DriveState.FINE else state.value
 
 
 def check_directory(data_dir: DataDirectory) -> DriveState:

@@ -1,4 +1,4 @@
-"""The physical size of a store: the space that its shard files and catalogs take, with each shared file counted once.
+"""The physical size of a store: the space that its shards, catalogs, trash and other files take. A shared file counts once.
 
 Only the filesystem knows which names share a file, so each node walks its drives in short steps, at a low duty cycle. A request
 gets the result of the last walk. If walks are short, it waits for a new one.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -21,14 +21,23 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.sizes import SpaceBreakdown
 from objstore.observability.metrics import Gauge
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.storage.format import DIRECTORIES_COUNT, parse_name
-from objstore.storage.layout import SHARDS_NAME, origin_entry, shard_path
+from objstore.storage.layout import (
+    ORIGINS_NAME,
+    SHARDS_NAME,
+    TRASH_NAME,
+    is_own_name,
+    origin_entry,
+    shard_path,
+)
 
-__all__ = ["PHYSICAL", "SPACE", "Space", "SpaceMeter"]
+__all__ = ["PHYSICAL", "SPACE", "FileBytes", "Measurement", "Space", "SpaceMeter"]
 
+_CATALOG_NAMES: Final = (CATALOG_FILE_NAME, f"{CATALOG_FILE_NAME}-wal")
 _STEP_FILES: Final = 1_000
 _DUTY_PERCENT: Final = 2
 _WAIT_S: Final = 1.0
@@ -45,9 +54,36 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
     physical_bytes: int = 0
     is_physical_partial: bool = False
     """A drive is offline or not measured yet, or its node runs an older release."""
+    breakdown: SpaceBreakdown | None = None
 
 
-PHYSICAL: Final = Method[None, Space]("node.physical-bytes", 3.0)
+class FileBytes(msgspec.Struct, frozen=True):
+    """The space that each kind of file takes."""
+
+    shards: int = 0
+    catalog: int = 0
+    trash: int = 0
+    other: int = 0
+
+    @classmethod
+    def total(cls, parts: Iterable[FileBytes]) -> FileBytes:
+        return cls(*map(sum, zip(*map(msgspec.structs.astuple, parts), strict=True)))
+
+
+class Measurement(msgspec.Struct, frozen=True, kw_only=True):
+    """The physical size of one node or of all."""
+
+    logical_bytes: int = 0
+    """Always 0. Older releases respond with a `Space`."""
+    physical_bytes: int = 0
+    is_physical_partial: bool = False
+    files: FileBytes | None = None
+    """Null if a node runs an older release."""
+    age_s: int = 0
+    """The time since the oldest of the walks began."""
+
+
+PHYSICAL: Final = Method[None, Measurement]("node.physical-bytes", 3.0)
 SPACE: Final = Method[None, Space]("cluster.space", 5.0)
 
 
@@ -68,7 +104,8 @@ class SpaceMeter(Job):
         self._inventory = inventory
         self._directories = directories
         self._others = others
-        self._bytes: dict[str, int] = {}
+        self._files: dict[str, FileBytes] = {}
+        self._measured_s = monotonic()
         self._walk: Iterator[None] | None = None
         self._step: asyncio.Future[int] | None = None
         self._started_s = self._busy_s = 0.0
@@ -76,7 +113,10 @@ class SpaceMeter(Job):
 
     def gauges(self) -> Iterator[Gauge]:
         meaning = "Space that shard files and the catalog take. A shared file counts once."
-        yield Gauge("objstore_drive_physical_bytes", meaning, lambda: self._bytes, "drive")
+        yield Gauge("objstore_drive_physical_bytes", meaning, self._physical, "drive")
+
+    def _physical(self) -> dict[str, int]:
+        return {slot: one.shards + one.catalog for slot, one in self._files.items()}
 
     async def work(self) -> JobState:
         started_s = monotonic()
@@ -84,16 +124,19 @@ class SpaceMeter(Job):
         await self.throttle(min(_WAIT_S, monotonic() - started_s), _DUTY_PERCENT)
         return JobState.IDLE if is_done else JobState.BUSY
 
-    async def total(self) -> Space:
+    async def total(self) -> Measurement:
         """Return the physical bytes of all nodes."""
         own, remote = await asyncio.gather(self.local(), PHYSICAL.broadcast(self._others, None))
         nodes = [own, *remote.responses.values()]
-        return Space(
+        files = [one.files for one in nodes if one.files is not None]
+        return Measurement(
+            files=FileBytes.total(files) if len(files) == len(nodes) else None,
+            age_s=max(one.age_s for one in nodes),
             physical_bytes=sum(one.physical_bytes for one in nodes),
             is_physical_partial=bool(remote.errors) or any(n.is_physical_partial for n in nodes),
         )
 
-    async def local(self, _request: None = None) -> Space:
+    async def local(self, _request: None = None) -> Measurement:
         """Return the physical bytes of this node, within a second."""
         asked_s = monotonic()
         with suppress(TimeoutError):
@@ -102,8 +145,14 @@ class SpaceMeter(Job):
                     if await self._advance() and self._started_s >= asked_s:
                         break
         drives = self._inventory.counted(is_local=True)
-        sizes = [self._bytes.get(one.slot) for one in drives if not one.is_empty]
-        return Space(physical_bytes=sum(filter(None, sizes)), is_physical_partial=None in sizes)
+        found = [self._files.get(one.slot) for one in drives if not one.is_empty]
+        files = FileBytes.total(filter(None, found))
+        return Measurement(
+            physical_bytes=files.shards + files.catalog,
+            is_physical_partial=None in found,
+            files=files,
+            age_s=round(monotonic() - self._measured_s) if any(found) else 0,
+        )
 
     async def _advance(self) -> bool:
         """Take a step, or wait for the one in flight. Return whether the walk has ended."""
@@ -125,20 +174,49 @@ class SpaceMeter(Job):
         found = {}
         for one in tuple(self._directories.listed):
             if one.drive is not None and not one.drive.is_suspended:
+                kinds = (
+                    _shard_sizes(one.directory),
+                    (_blocks(one.directory / name) for name in _CATALOG_NAMES),
+                    one.drive.trash_blocks(),
+                    _other_sizes(one.directory),
+                )
                 with suppress(OSError):
-                    total = 0
-                    for size in _file_sizes(one.directory):
-                        total += size
-                        yield None
-                    found[str(one.slot)] = total
-        self._bytes = found
+                    totals = [0] * len(kinds)
+                    for index, sizes in enumerate(kinds):
+                        for size in sizes:
+                            totals[index] += size
+                            yield None
+                    found[str(one.slot)] = FileBytes(*totals)
+        self._files, self._measured_s = found, self._started_s
 
 
-def _file_sizes(directory: Path) -> Iterator[int]:
+def _blocks(path: Path) -> int:
+    try:
+        return path.lstat().st_blocks * 512
+    except FileNotFoundError:
+        return 0
+
+
+def _other_sizes(directory: Path) -> Iterator[int]:
+    """Yield the sizes of the shard folders, ballast, control store, etcd and quarantine. Files of other programs are not read."""
+    for number in range(DIRECTORIES_COUNT):
+        yield _blocks(directory / SHARDS_NAME / f"{number:02x}")
+    for path in directory.iterdir():
+        if is_own_name(path.name) and path.name not in {SHARDS_NAME, TRASH_NAME, *_CATALOG_NAMES}:
+            yield from _tree_sizes(path, directory / ORIGINS_NAME)
+
+
+def _tree_sizes(path: Path, skipped: Path) -> Iterator[int]:
+    with suppress(OSError):
+        yield _blocks(path)
+        if path != skipped and not path.is_symlink():
+            with os.scandir(path) as entries:
+                for entry in entries:
+                    yield from _tree_sizes(path / entry.name, skipped)
+
+
+def _shard_sizes(directory: Path) -> Iterator[int]:
     """Yield the bytes that each name adds. The link count alone would mislead, because the trash and backups hold links too."""
-    for name in (CATALOG_FILE_NAME, f"{CATALOG_FILE_NAME}-wal"):
-        with suppress(FileNotFoundError):
-            yield (directory / name).stat().st_blocks * 512
     seen: set[int] = set()
     for number in range(DIRECTORIES_COUNT):
         with os.scandir(directory / SHARDS_NAME / f"{number:02x}") as entries:

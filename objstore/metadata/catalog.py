@@ -42,6 +42,7 @@ __all__ = [
     "DueItem",
     "ListPage",
     "PartitionState",
+    "SizeSample",
     "UploadsPage",
     "VersionState",
     "VersionsPage",
@@ -68,6 +69,15 @@ class PartitionState(Struct, frozen=True, array_like=True):
     generation: int
     """A counter of changes to the bucket's versioning status. If partitions disagree on the status, a higher value is newer."""
     usage: Usage
+
+
+class SizeSample(Struct, frozen=True, array_like=True):
+    """The number and the bytes of some current objects, and of some noncurrent versions."""
+
+    current: int = 0
+    current_bytes: int = 0
+    noncurrent: int = 0
+    noncurrent_bytes: int = 0
 
 
 class ListPage(Struct, frozen=True):
@@ -198,6 +208,10 @@ class Catalog(Protocol):
 
         Nodes that run an older release do not support this call.
         """
+        ...
+
+    async def size_samples(self, bucket: BucketRecord, limit: int) -> Sequence[SizeSample]:
+        """Add up the first `limit` current objects and noncurrent versions of each partition. Older nodes do not support this."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:

@@ -20,6 +20,7 @@ from objstore.metadata.catalog import (
     DueItem,
     ListPage,
     PartitionState,
+    SizeSample,
     UploadsPage,
     VersionsPage,
     VersionState,
@@ -310,6 +311,13 @@ class SqlCatalog:
                 for partition, view in zip(group, views, strict=True)
             ]
         return states
+
+    async def size_samples(self, bucket: BucketRecord, limit: int) -> Sequence[SizeSample]:
+        samples = []
+        for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread):
+            number = self._bucket_partition_number(bucket, partition)
+            samples.append(SizeSample(*self._stores.at(partition).reader.sizes(number, limit)))
+        return samples
 
     async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
         return [

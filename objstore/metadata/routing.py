@@ -105,6 +105,7 @@ class RoutedCatalog(ABC):
     list_uploads = _routed(SqlCatalog.list_uploads, Route.BUCKET, UPLOAD_PAGES, is_large=True)
     usage = _routed(SqlCatalog.usage, Route.BUCKET, sum_usages)
     partition_states = _routed(SqlCatalog.partition_states, Route.BUCKET)
+    size_samples = _routed(SqlCatalog.size_samples, Route.BUCKET)
     versioning = _routed(SqlCatalog.versioning, Route.FIRST)
     changes = _routed(SqlCatalog.changes, Route.CURSORS, is_large=True)
     extents = _routed(SqlCatalog.extents, Route.WALK)

@@ -1,10 +1,15 @@
-"""Sizes that operators see: usable space, and the notation of byte counts."""
+"""Sizes that operators see: where the space goes, usable space, and the notation of byte counts."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import Final
+
 import msgspec
 
-__all__ = ["UsableSpace", "format_size"]
+__all__ = ["Contents", "SpaceBreakdown", "UsableSpace", "format_size"]
+
+_RECENT_S: Final = 300
 
 
 class UsableSpace(msgspec.Struct, frozen=True):
@@ -14,6 +19,74 @@ class UsableSpace(msgspec.Struct, frozen=True):
     """The largest object that has this scheme."""
     free_bytes: int
     """The bytes of such objects that fit before the first drive reaches its reserve."""
+
+
+class Contents(msgspec.Struct, frozen=True, kw_only=True):
+    """The bytes in one or several buckets by kind, before redundancy and compression. Every copy counts in full."""
+
+    current_bytes: int = 0
+    noncurrent_bytes: int = 0
+    retained_bytes: int = 0
+    """Deleted and overwritten versions that restore windows and snapshots keep."""
+    upload_bytes: int = 0
+    """Parts of incomplete multipart uploads."""
+    is_estimate: bool = False
+    """The noncurrent bytes come from a sample, or a bucket's restore window and snapshots may keep different versions."""
+
+
+class SpaceBreakdown(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the space of the data directories goes. The parts, less `saved_bytes`, add up to `total_bytes`.
+
+    The measured figures are null while a drive is offline or not measured yet, or a node runs an older release.
+    """
+
+    contents: Contents
+    saved_bytes: int | None = None
+    """What compression and copies that share their data save. An estimate."""
+    redundancy_bytes: int | None = None
+    """Replicas and parity shards. An estimate."""
+    trash_bytes: int | None = None
+    """Deleted shards, with their redundancy. A drive that needs the space purges them early."""
+    other_bytes: int | None = None
+    """Metadata, ballast files, the control store, etcd and the quarantine."""
+    total_bytes: int | None = None
+    age_s: int = 0
+    """The age of the measurement."""
+    trash_retention_s: float = 0.0
+    available_bytes: int | None = None
+    """The bytes of large objects that fit before the first drive reaches its reserve, not counting the space of the trash."""
+    available_small_bytes: int | None = None
+    """The same for the smallest objects that are not inline, which can need more redundancy."""
+
+    def lines(self) -> Iterator[str]:
+        contents = self.contents
+        about = "about " * contents.is_estimate
+        rows = [
+            ("current objects", about, contents.current_bytes),
+            ("noncurrent versions", about, contents.noncurrent_bytes),
+            ("kept by restore windows and snapshots", about, contents.retained_bytes),
+            ("incomplete uploads", "", contents.upload_bytes),
+            *[("saved by compression and shared copies", "about -", self.saved_bytes)]
+            * bool(self.saved_bytes),
+            ("redundancy", "about ", self.redundancy_bytes),
+            ("trash", "", self.trash_bytes),
+            ("metadata and other files", "", self.other_bytes),
+        ]
+        if self.total_bytes is None:
+            yield "Space used: unknown, because a drive is offline or not measured yet, or a node runs an older release"
+        else:
+            age = f", measured {self.age_s // 60} min ago" * (self.age_s > _RECENT_S)
+            yield f"Space used: {format_size(self.total_bytes)}{age}"
+        width = max(len(row[0]) for row in rows)
+        for name, prefix, size in rows:
+            text = "unknown" if size is None else prefix * bool(size) + format_size(size)
+            yield f"  {name:<{width}}  {text}"
+        if self.available_bytes is None:
+            yield "Room for new objects: unknown while a drive is offline or not measured yet"
+            return
+        large, small = map(format_size, (self.available_bytes, self.available_small_bytes or 0))
+        less = f", or {small} of small ones" * (small != large)
+        yield f"Room for new objects: about {large}{less} (after redundancy and reserves)"
 
 
 def format_size(size_bytes: float, *, is_decimal: bool = False) -> str:

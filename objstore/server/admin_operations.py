@@ -22,7 +22,7 @@ from objstore.admin.rate_limits import RateLimitsApi
 from objstore.admin.restores import RestoreViews
 from objstore.admin.root_keys import root_key_operation
 from objstore.admin.setup import setup_operations
-from objstore.admin.store import HealthRequest, StoreView
+from objstore.admin.store import HealthRequest
 from objstore.admin.targets import TargetsApi
 from objstore.admin.tolerance import tolerance_operations
 from objstore.jobs.activity import JobActivity
@@ -31,6 +31,7 @@ from objstore.jobs.compress import CompressionRuns
 from objstore.jobs.metrics_history import History
 from objstore.membership.health.report import HealthReport
 from objstore.observability.rejections import Rejections
+from objstore.server.backends.capacity import capacity_reader
 from objstore.server.backends.interface import Backend
 from objstore.server.client_load import NodeLoad
 from objstore.server.health import HealthMonitor
@@ -56,16 +57,8 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     async def report(_principal: AdminPrincipal, request: HealthRequest) -> HealthReport:
         return await health.report(is_brief=request.is_brief)
 
-    store = StoreView(
-        directories=backend.directories,
-        inventory=backend.inventory,
-        drives=backend.drives,
-        rings=backend.rings,
-        is_reduced=backend.settings.s3.is_reduced,
-        readiness=path.readiness,
-        control=backend.control,
-    )
-    yield from store.operations()
+    capacity = capacity_reader(backend, path)
+    yield from capacity.store.operations()
     yield Operation(
         method="GET",
         path="health",
@@ -75,7 +68,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     )
     yield _rejections(path)
     yield retire_operation(backend.drive_mark_out, backend.failure_domain)
-    yield capacity_operation(store, path.gateway.registry, backend.catalog, backend.space_meter)
+    yield capacity_operation(capacity)
     yield _explain(backend, path)
     failed_events = FailedEvents(backend.catalog, path.parts.ids)
     yield from TargetsApi(

@@ -35,6 +35,7 @@ class GatedCatalog:
         self.list_uploads = catalog.list_uploads
         self.usage = catalog.usage
         self.partition_states = catalog.partition_states
+        self.size_samples = catalog.size_samples
         self.versioning = catalog.versioning
         self.changes = catalog.changes
         self.extents = catalog.extents

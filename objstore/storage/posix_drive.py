@@ -299,6 +299,10 @@ class PosixDrive:
             total += sum(filter(None, sizes))
         return total
 
+    def trash_blocks(self) -> Iterator[int]:
+        """Yield the space that each file of the trash takes. This blocks, and raises `OSError`."""
+        return self._shards.trash.sizes(in_blocks=True)
+
     async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
         return await self.run(partial(self._shards.list_page, directory, cursor))
 

@@ -128,8 +128,11 @@ class Trash:
             self._oldest = None
             self._freeing.release()
 
-    def sizes(self) -> Iterator[int]:
-        """Yield for each file the bytes that purging would free. Only the last name of a file frees its space."""
+    def sizes(self, *, in_blocks: bool = False) -> Iterator[int]:
+        """Yield for each file the bytes that purging would free. Only the last name of a file frees its space.
+
+        `in_blocks` counts the allocated blocks instead of the length.
+        """
         names_seen: dict[int, int] = {}
         folders = (self._dated / str(time) for time in _folder_times(self._dated))
         for folder in (self.path, *folders):
@@ -139,7 +142,8 @@ class Trash:
                 )
                 if seen < status.st_nlink and len(names_seen) < _LINKED_FILES_MAX:
                     names_seen[status.st_ino] = seen
-                yield status.st_size if seen >= status.st_nlink else 0
+                size = status.st_blocks * 512 if in_blocks else status.st_size
+                yield size if seen >= status.st_nlink else 0
 
     def _close_folder(self, time: int, now: int) -> None:
         """Date a folder `now` instead of the end of its hour. Later deletes create a new one.

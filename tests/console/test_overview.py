@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from objstore.cli.main import SECTIONS
-from tests.console.conftest import sign_in
-from tests.console.controls import text
+from tests.console.conftest import sign_in, watched
+from tests.console.controls import control, text, wait_for_rows
+from tests.console.test_appearance import COVERED_CONTROLS
 from tests.kit.clients.bucket_replication import admin
 
 MINUTE = {"errors": 1, "seconds": 1, "bytes_out": 0, "used_bytes": 1, "free_bytes": 1}
@@ -25,6 +28,72 @@ def test_the_menu_has_the_groups_of_the_help_and_distinct_icons(go):
         "paths => paths.map((path) => path.getAttribute('d'))"
     )
     assert len({*drawings} - {None}) == menu.get_by_role("listitem").count()
+
+
+@pytest.mark.parametrize("language", ["en-GB", "zh-CN"])
+def test_the_menu_fits_a_laptop(browser, console, cookies, language):
+    """The heights are those that a browser leaves of screens of 1366x768 and 1280x720."""
+    with watched(browser, storage_state=cookies, locale=language) as page:
+        page.goto(console.console_url)
+        page.locator("nav a[href$=scrub]").wait_for()
+        for width, height in ((1366, 650), (1280, 600), (1280, 720), (1366, 768), (1600, 941)):
+            page.set_viewport_size({"width": width, "height": height})
+            assert page.evaluate(COVERED_CONTROLS, "nav :is(li a, .nav-foot button)") == [], height
+            assert page.locator(".nav-groups").evaluate("(e) => e.scrollHeight <= e.clientHeight")
+
+
+def test_buckets_are_sorted_by_size(go, s3, bucket):
+    names = [f"{bucket}-{number}" for number in range(3)]
+    for name, size in zip(names, (20, 30, 10), strict=True):
+        s3.create_bucket(Bucket=name)
+        s3.put_object(Bucket=name, Key="k", Body=bytes(size))
+    page = go(f"buckets?find={bucket}-")
+    page.get_by_text(text("bucket.size.about")).wait_for()
+    for column, order in (("size", (1, 0, 2)), ("size", (2, 0, 1)), ("name", (0, 1, 2))):
+        control(page, column).click()
+        wait_for_rows(page, [names[at] for at in order])
+
+
+def test_a_limited_user_is_offered_only_what_is_allowed(stranger, console, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    for size in (3072, 1024):
+        s3.put_object(Bucket=bucket, Key="k", Body=bytes(size))
+    iam, arn = console.client("iam"), f"arn:aws:s3:::{bucket}"
+    statements = [
+        {"Effect": "Allow", "Action": ["s3:ListBucket*", "s3:CreateBucket"], "Resource": f"{arn}*"},
+        {"Effect": "Deny", "Action": "s3:ListBucket", "NotResource": arn},
+    ]
+
+    def put_policy():
+        document = json.dumps({"Statement": statements})
+        iam.put_user_policy(UserName=bucket, PolicyName="p", PolicyDocument=document)
+
+    iam.create_user(UserName=bucket)
+    put_policy()
+    key = iam.create_access_key(UserName=bucket)["AccessKey"]
+    sign_in(stranger, console, key["AccessKeyId"], key["SecretAccessKey"])
+    control(stranger, "actions-for", name=bucket).click()
+    stranger.get_by_role("menuitem", name="Snapshots").wait_for()
+    assert control(stranger, "bucket.delete").count() == 0
+    control(stranger, "bucket.create").click()
+    stranger.get_by_role("dialog").get_by_label("Name").fill("of-somebody-else")
+    stranger.get_by_text(text("bucket.create.denied")).wait_for()
+    stranger.get_by_role("dialog").get_by_label("Name").fill(f"{bucket}-2")
+    stranger.get_by_text(text("lock.enable")).first.click()
+    stranger.get_by_text(text("lock.create.denied")).wait_for()
+    stranger.keyboard.press("Escape")
+    control(stranger, "nav.overview").click()
+    row = stranger.get_by_role("listitem").filter(has_text=text("space.noncurrent"))
+    row.get_by_text("3 KiB").wait_for()
+    stranger.get_by_text(text("attention.none.partial")).wait_for()
+    assert stranger.get_by_text(text("space.trash")).count() == 0
+
+    statements.append({"Effect": "Allow", "Action": "objstore:GetCluster", "Resource": "*"})
+    put_policy()
+    stranger.reload()
+    control(stranger, "nav.cluster").click()
+    stranger.get_by_role("heading", name=text("tolerance.title")).wait_for()
+    assert control(stranger, "find-key.run").count() == 0
 
 
 def test_the_snapshots_page_summarizes_buckets_and_links_to_them(go, console, s3, bucket):
@@ -77,7 +146,8 @@ def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):
     go("overview").get_by_text("1 of 1 drive online.").wait_for()
     page.get_by_role("link", name="public:").wait_for()
     page.get_by_role("link", name="3 requests failed with a server error").wait_for()
-    page.get_by_text("iB free").wait_for()
+    page.get_by_text(text("space.available.about")).wait_for()
+    page.get_by_role("listitem").filter(has_text="Trash").get_by_text("kept for").wait_for()
     page.get_by_text(console.endpoint_url).wait_for()
     assert [axis.split("\n") for axis in page.locator(".chart-axis").all_inner_texts()] == [
         ["0/s", "2/s", "4/s", "6/s", "8/s"],

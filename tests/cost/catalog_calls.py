@@ -88,6 +88,7 @@ def _of_bucket(store, label, bucket):
     place = bucket.bucket_id, PARTITION
     for name in ("usage", "partition_states", "versioning", "snapshots"):
         yield _call(name, label, bucket)
+    yield _call("size_samples", label, bucket, LIMIT)
     yield _call("find", f"{label} current", bucket, HOT)
     yield _call("find", f"{label} head", bucket, HOT, with_data=False)
     yield _call("find", f"{label} deleted", bucket, key("changed", 9))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
@@ -17,9 +17,13 @@ from objstore.cli.healing import work_text
 from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
 from objstore.model.plural import counted
 
-__all__ = ["read_details", "status"]
+if TYPE_CHECKING:
+    from objstore.drives.space_meter import Space
+
+__all__ = ["read_details", "space_lines", "status"]
 
 _SPACE_S: Final = 5.0
+_SIZES: Final = ("logical_bytes", "physical_bytes", "is_physical_partial", "breakdown")
 
 
 @admin_command(
@@ -40,13 +44,16 @@ async def status(client: api.Client, *, is_json: bool) -> int:
     policies, space = await read_details(client)
     lines = chain(
         _status_lines(cluster, report, activity),
-        [space_line(**space)] if space else (),
+        space_lines(space),
         *(one.lines() for one in (policies.policy_warnings if policies else ())),
         report.fault_tolerance.lines() if report.fault_tolerance else (),
         report.backup.lines() if report.backup else (),
         [f"Health: {report.health}"],
     )
-    document = api.raw(cluster) | (api.raw(activity) if activity else {}) | space
+    document = api.raw(cluster) | (api.raw(activity) if activity else {})
+    document |= (
+        {name: value for name, value in api.raw(space).items() if name in _SIZES} if space else {}
+    )
     document |= api.raw(policies) if policies else {"policy_warnings": []}
     document |= {"health": report.health, "problems": _by_name(report)}
     document["fault_tolerance"] = msgspec.to_builtins(report.fault_tolerance)
@@ -76,7 +83,7 @@ async def _health(client: api.Client) -> api.HealthReport:
     return conclude(api.HealthReport(problems=problems, fault_tolerance=tolerance))
 
 
-async def read_details(client: api.Client) -> tuple[api.PolicyWarnings | None, dict[str, Any]]:
+async def read_details(client: api.Client) -> tuple[api.PolicyWarnings | None, api.Capacity | None]:
     """Get the policy warnings and the size of the data, which do not affect the verdict."""
     policies = await api.optional(
         client, api.PolicyWarnings, "policy-warnings", "Stored policies were not checked"
@@ -84,8 +91,14 @@ async def read_details(client: api.Client) -> tuple[api.PolicyWarnings | None, d
     size = await api.optional(
         client, api.Capacity, "capacity", "The size of the data is unknown", _SPACE_S
     )
-    names = ("logical_bytes", "physical_bytes", "is_physical_partial")
-    return policies, {name: getattr(size, name) for name in names if size and name in api.raw(size)}
+    return policies, size if size and "physical_bytes" in api.raw(size) else None
+
+
+def space_lines(space: api.Capacity | Space | None) -> Iterator[str]:
+    if space is not None:
+        is_partial = space.is_physical_partial
+        yield space_line(space.logical_bytes, space.physical_bytes, is_physical_partial=is_partial)
+        yield from space.breakdown.lines() if space.breakdown else ()
 
 
 def _by_name(report: api.HealthReport) -> dict[str, str]:

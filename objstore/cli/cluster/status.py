@@ -13,10 +13,10 @@ import msgspec
 
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
-from objstore.cli.admin.status import read_details
+from objstore.cli.admin.status import read_details, space_lines
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.healing import progress_text
-from objstore.cli.output import echo, echo_json, space_line, with_store
+from objstore.cli.output import echo, echo_json, with_store
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
@@ -72,8 +72,7 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
             yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
         for warning in self.policy_warnings:
             yield from warning.lines()
-        if self.space is not None:
-            yield space_line(**msgspec.structs.asdict(self.space))
+        yield from space_lines(self.space)
         healing = self.healing or HealingStatus()
         for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
             if progress is not None:
@@ -95,7 +94,8 @@ def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None
 async def status_on_s3_port(client: api.Client, *, is_json: bool, strict: bool) -> int:
     report = await api.get(client, HealthReport, "health")
     policies, size = await read_details(client)
-    warnings, space = policies.policy_warnings if policies else (), Space(**size) if size else None
+    warnings = policies.policy_warnings if policies else ()
+    space = msgspec.convert(api.raw(size), Space) if size else None
     found = ClusterStatus.of(report, policy_warnings=warnings, space=space)
     return print_status(found, is_json=is_json, is_strict=strict)
 

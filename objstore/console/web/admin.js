@@ -2,7 +2,7 @@
 
 import { ask } from "./request.js";
 
-/** @param {Record<string, string | number | undefined>} query */
+/** @param {Record<string, string | number | boolean | undefined>} query */
 export const asked = (query) =>
   new URLSearchParams(
     Object.entries(query).flatMap(([name, value]) => (value === undefined || value === "" ? [] : [[name, String(value)]])),

@@ -134,6 +134,11 @@ class CatalogReader:
         counters = (*counters, retained, shared)
         return Usage(*counters)
 
+    def sizes(self, number: int, limit: int) -> tuple[int, int, int, int]:
+        """Return the fields of a `SizeSample` for the first rows of a bucket partition."""
+        row: tuple[int, int, int, int] = self._execute(sql.SAMPLE_SIZES, (number, limit)).get
+        return row
+
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
         """Return the row IDs by which this catalog file's tables refer to the given partitions of a bucket.
 

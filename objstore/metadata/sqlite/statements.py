@@ -56,6 +56,11 @@ DROP_CHARGES: Final = "DELETE FROM versions WHERE shard=? AND key>=x'ff03'"
 READ_SHARED_BYTES: Final = (
     "SELECT CAST(etag AS INTEGER) FROM versions WHERE shard=? AND key=x'ff03'"
 )
+SAMPLE_SIZES: Final = (
+    "SELECT * FROM (SELECT count(*), coalesce(sum(size), 0) FROM (SELECT size FROM objects WHERE shard=?1 LIMIT ?2)), "
+    "(SELECT count(*), coalesce(sum(size), 0) FROM "
+    "(SELECT size, is_delete_marker FROM versions WHERE shard=?1 AND key<x'ff' LIMIT ?2) WHERE NOT is_delete_marker)"
+)
 DROP_PARTS: Final = "DELETE FROM parts WHERE shard=?"
 DROP_FINISHED: Final = "DELETE FROM finished WHERE shard=?"
 

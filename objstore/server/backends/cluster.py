@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
-import msgspec
 import structlog
 
 from objstore.clock import boot_time_s
@@ -169,9 +168,9 @@ class ClusterBackend(Backend):
             return sum(usage.logical_bytes for usage in usages)
 
         async def space(_request: None) -> Space:
-            return msgspec.structs.replace(
-                await self.space_meter.total(), logical_bytes=await stored_bytes()
-            )
+            from objstore.server.backends.capacity import capacity_reader  # noqa: PLC0415 - loaded with the admin API
+
+            return await capacity_reader(self, path).space()
 
         peers.router.register(PHYSICAL, self.space_meter.local)
         peers.router.register(SPACE, space)

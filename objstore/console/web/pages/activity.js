@@ -15,6 +15,9 @@ const LOOK_MS = 2000;
 /** @param {Api.OtherJob} job */
 const isBusy = ({ is_running: isRunning, left }) => isRunning && left !== 0;
 
+/** @param {Api.OtherJob} job */
+const isOnHold = ({ name, is_paused: isPaused, parts }) => isPaused || (name === "move" && parts[0]?.is_paused);
+
 /**
  * Return the running jobs that restore redundancy.
  *
@@ -43,9 +46,13 @@ export function Page() {
   useRepeated(loaded.reload, LOOK_MS);
   const nodes = loaded.data?.silent.join(", ");
   const time = formatTime(loaded.at ?? new Date());
-  const idle = nodes ? t("activity.silent", { nodes }) : t("activity.idle", { time });
   const jobs = [...(loaded.data?.jobs ?? []), ...(loaded.data?.other_jobs ?? [])];
-  const about = jobs.some((job) => isBusy(job) || job.error) ? t("activity.busy") : idle;
+  const states = [
+    jobs.some((job) => !isOnHold(job) && (isBusy(job) || job.error)) && t("activity.busy"),
+    jobs.some(isOnHold) && t("activity.paused"),
+    nodes && t("activity.silent", { nodes }),
+  ];
+  const about = states.filter(Boolean).join(" ") || t("activity.idle", { time });
   return h(
     "div",
     { class: "page" },
@@ -66,7 +73,7 @@ function JobRow({ job }) {
   const counted = progress && !progress.is_counting && progress;
   // A rebalance reports in its only part that it is paused or blocked.
   const rebalance = name === "move" ? job.parts[0] : undefined;
-  const isPaused = job.is_paused || rebalance?.is_paused;
+  const isPaused = isOnHold(job);
   const title = textOr(`job.${name}`, name);
   const done = job.done ?? 0;
   const first = useRef({ at: performance.now(), done });

@@ -3,6 +3,7 @@
 import { formatBytes, quoted } from "../format.js";
 import { problemText } from "../parts/health.js";
 import { href } from "../router.js";
+import { may } from "../state/session.js";
 import { t, textOr } from "../texts.js";
 import { offlineNodes } from "./drive.js";
 
@@ -26,7 +27,8 @@ function some(names) {
  */
 export function* problemAlerts(problems, detailed) {
   for (const problem of problems.filter(({ name }) => !detailed[name])) {
-    yield alert("bad", problemText(problem), href(problem.name === "master-keys" ? problem.name : "cluster"));
+    const isOfKeys = problem.name === "master-keys" && may("objstore:ListMasterKeys");
+    yield alert("bad", problemText(problem), href(isOfKeys ? problem.name : "cluster"));
   }
 }
 

@@ -1,6 +1,6 @@
 // All buckets with what is in them.
 
-import { listBuckets } from "../admin.js";
+import { listBuckets, mayI } from "../admin.js";
 import { copyCommand, copyUri, createBucketCommand } from "../commands.js";
 import { formatBytes, formatNumber, formatTime, quoted, visible } from "../format.js";
 import { onRowKey } from "../keys.js";
@@ -24,6 +24,10 @@ import { GrowthCell, spanOf } from "./growth.js";
 
 const PAGE_ROWS = 200;
 const REQUEST_ROWS_MAX = 1000;
+const RIGHTS = ["s3:DeleteBucket", "s3:ListBucketSnapshots"];
+const ARROWS = { ascending: " ↑", descending: " ↓", none: " ↕" };
+const RIGHTS_ROWS = 50;
+const CREATE_RIGHTS = ["s3:CreateBucket", "s3:PutBucketVersioning", "s3:PutBucketObjectLockConfiguration"];
 const NAME = /^(?!.*\.\.)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/;
 
 /**
@@ -45,6 +49,23 @@ async function firstBuckets(prefix, count, signal) {
   return sum;
 }
 
+/**
+ * Return the answers for `RIGHTS` by bucket name.
+ *
+ * @param {string[]} names
+ * @param {AbortSignal} signal
+ */
+async function readRights(names, signal) {
+  /** @type {Map<string, boolean[]>} */
+  const found = new Map();
+  for (let at = 0; at < names.length; at += RIGHTS_ROWS) {
+    const some = names.slice(at, at + RIGHTS_ROWS);
+    const answers = await mayI(some.flatMap((bucket) => RIGHTS.map((action) => ({ action, bucket }))), signal);
+    for (const name of some) found.set(name, answers.splice(0, RIGHTS.length));
+  }
+  return found;
+}
+
 /** @param {{bucket: Api.Bucket}} props */
 function AccessBadge({ bucket }) {
   const text = bucket.is_public ? "access.public" : bucket.honors_object_acls ? "access.objects" : "access.private";
@@ -55,7 +76,12 @@ function AccessBadge({ bucket }) {
 export function Page({ place }) {
   const prefix = place.query.find ?? "";
   const [limit, setLimit] = useState(PAGE_ROWS);
-  const loaded = useLoaded((signal) => firstBuckets(prefix, limit, signal), [prefix, limit]);
+  const { order = "" } = place.query;
+  const sign = { largest: -1, smallest: 1 }[order];
+  const count = sign ? Infinity : limit;
+  const loaded = useLoaded((signal) => firstBuckets(prefix, count, signal), [prefix, count]);
+  const change = (/** @type {Record<string, string>} */ query) =>
+    go(href("buckets", "", "", { ...place.query, ...query }), { replace: true });
   const create = () => openDialog((close) => h(CreateBucket, { close }));
   const seesAll = may("s3:ListAllMyBuckets");
   const isBare = loaded.data?.buckets.length === 0 && !prefix;
@@ -74,23 +100,38 @@ export function Page({ place }) {
         h(Search, {
           value: prefix,
           label: t("bucket.find"),
-          onInput: (find) => go(href("buckets", "", "", { find }), { replace: true }),
+          onInput: (find) => change({ find }),
         }),
       ),
     showLoaded(loaded, ({ buckets, next }) => {
       if (isBare) return seesAll && h(NoBuckets, { create });
       if (!buckets.length) return h(Empty, { icon: "search", title: t("nothing-begins", { name: quoted(prefix) }) });
+      const sorted = sign ? buckets.toSorted((one, other) => sign * ((one.bytes ?? -1) - (other.bytes ?? -1))) : buckets;
       return [
-        h(Table, { buckets, reload: loaded.reload }),
-        next && h("div", { class: "more" }, h(Button, { onClick: () => setLimit(limit + PAGE_ROWS) }, t("more"))),
+        h(Table, { buckets: sorted.slice(0, limit), order, sort: (order) => change({ order }), reload: loaded.reload }),
+        (next || buckets.length > limit) &&
+          h("div", { class: "more" }, h(Button, { onClick: () => setLimit(limit + PAGE_ROWS) }, t("more"))),
+        h("p", { class: "quiet footnote" }, t("bucket.size.about")),
       ];
     }),
     !seesAll && loaded.data && h(ByName, { listed: loaded.data.buckets.map(({ name }) => name) }),
   );
 }
 
-/** @param {{buckets: Api.Bucket[], reload: () => Promise<void>}} props */
-function Table({ buckets, reload }) {
+/** @param {{text: string, sorted?: "ascending" | "descending", isNumber?: boolean, onClick: () => void}} props */
+const SortHeader = ({ text, sorted, isNumber, onClick }) =>
+  h(
+    "th",
+    { scope: "col", class: isNumber ? "number" : "", "aria-sort": sorted },
+    h("button", { type: "button", class: "sort", onClick }, text, h("span", { "aria-hidden": true }, ARROWS[sorted ?? "none"])),
+  );
+
+/** @param {{buckets: Api.Bucket[], order: string, sort: (order: string) => void, reload: () => Promise<void>}} props */
+function Table({ buckets, order, sort, reload }) {
+  const names = useSession()?.user?.is_root ? [] : buckets.map(({ name }) => name);
+  const rights = useLoaded((signal) => readRights(names, signal), [names.join()]);
+  const rightsOf = (/** @type {Api.Bucket} */ { name }) => (names.length ? (rights.data?.get(name) ?? []) : [true, true]);
+  const bySize = order === "largest" ? "descending" : order === "smallest" ? "ascending" : undefined;
   const spans = buckets.find(({ growth }) => growth.length)?.growth ?? [];
   return h(
     "table",
@@ -102,9 +143,14 @@ function Table({ buckets, reload }) {
       h(
         "tr",
         null,
-        h("th", { scope: "col" }, t("name")),
+        h(SortHeader, { text: t("name"), sorted: bySize ? undefined : "ascending", onClick: () => sort("") }),
         h("th", { scope: "col", class: "number" }, t("objects")),
-        h("th", { scope: "col", class: "number" }, t("size")),
+        h(SortHeader, {
+          text: t("size"),
+          sorted: bySize,
+          isNumber: true,
+          onClick: () => sort(order === "largest" ? "smallest" : "largest"),
+        }),
         spans.map((span, at) =>
           h("th", { scope: "col", class: `number ${at < spans.length - 1 ? "wide-only" : ""}`, key: span.since }, spanOf(span)),
         ),
@@ -118,15 +164,15 @@ function Table({ buckets, reload }) {
       "tbody",
       {
         onKeyDown: (/** @type {KeyboardEvent} */ event) =>
-          onRowKey(event, { remove: (row) => openBucketDeletion(buckets[row], reload) }),
+          onRowKey(event, { remove: (row) => rightsOf(buckets[row])[0] && openBucketDeletion(buckets[row], reload) }),
       },
-      buckets.map((bucket) => h(Row, { bucket, spans, reload, key: bucket.name })),
+      buckets.map((bucket) => h(Row, { bucket, spans, rights: rightsOf(bucket), reload, key: bucket.name })),
     ),
   );
 }
 
-/** @param {{bucket: Api.Bucket, spans: Api.Growth[], reload: () => Promise<void>}} props */
-function Row({ bucket, spans, reload }) {
+/** @param {{bucket: Api.Bucket, spans: Api.Growth[], rights: boolean[], reload: () => Promise<void>}} props */
+function Row({ bucket, spans, rights: [mayDelete, maySeeSnapshots], reload }) {
   const { name, objects, bytes, snapshot_bytes: kept, quota_bytes: quota, prefixes = [] } = bucket;
   const start = prefixHref(name, prefixes.length === 1 ? prefixes[0] : "");
   return h(
@@ -157,7 +203,7 @@ function Row({ bucket, spans, reload }) {
       }),
     ),
     h("td", null, h(AccessBadge, { bucket })),
-    h("td", { class: "wide-only" }, textOr(`versioning.${bucket.versioning || "Off"}`, "")),
+    h("td", { class: "wide-only" }, bucket.versioning !== null && textOr(`versioning.${bucket.versioning || "Off"}`, "")),
     h("td", { class: "wide-only" }, formatTime(new Date(bucket.created))),
     h(
       "td",
@@ -167,9 +213,9 @@ function Row({ bucket, spans, reload }) {
         actions: [
           { text: t("open"), icon: "folder", href: start },
           copyUri(name),
-          { text: t("nav.snapshots"), icon: "camera", href: href("settings", name, "", { tab: "snapshots" }) },
+          maySeeSnapshots && { text: t("nav.snapshots"), icon: "camera", href: href("settings", name, "", { tab: "snapshots" }) },
           { text: t("settings"), icon: "settings", href: href("settings", name) },
-          { text: t("bucket.delete"), icon: "trash", isDanger: true, run: () => openBucketDeletion(bucket, reload) },
+          mayDelete && { text: t("bucket.delete"), icon: "trash", isDanger: true, run: () => openBucketDeletion(bucket, reload) },
         ],
       }),
     ),
@@ -184,7 +230,7 @@ function NoBuckets({ create }) {
     { icon: "bucket", title: t("bucket.none") },
     h("p", null, t("bucket.none.about")),
     may("s3:CreateBucket") && h(Button, { kind: "main", icon: "plus", onClick: create }, t("bucket.create")),
-    h(FirstSteps, { url: server?.s3_url ?? "" }),
+    may("s3:CreateBucket") && h(FirstSteps, { url: server?.s3_url ?? "" }),
   );
 }
 
@@ -193,6 +239,10 @@ function CreateBucket({ close }) {
   const [name, setName] = useState("");
   const [hasLock, setLock] = useState(false);
   const isWrong = name.length > 2 && !NAME.test(name);
+  const isChecked = !useSession()?.user?.is_root && NAME.test(name);
+  const questions = CREATE_RIGHTS.map((action) => ({ action, bucket: name, is_new: true }));
+  const { data: rights } = useLoaded(async (signal) => (isChecked ? mayI(questions, signal) : []), [name]);
+  const [isDenied, isLockDenied] = [rights?.[0] === false, hasLock && rights?.slice(1).includes(false)];
   const run = async () => {
     // S3 makes a bucket again for its owner, who would take old objects for new ones.
     const { buckets } = await listBuckets({ prefix: name, limit: 1 });
@@ -204,17 +254,17 @@ function CreateBucket({ close }) {
   };
   return h(
     Dialog,
-    { title: t("bucket.create"), action: t("create"), close, run, isReady: NAME.test(name) },
+    { title: t("bucket.create"), action: t("create"), close, run, isReady: NAME.test(name) && !isDenied && !isLockDenied },
     h(Field, {
       label: t("name"),
       value: name,
       onInput: setName,
       autofocus: true,
       hint: t("bucket.name-rule"),
-      problem: isWrong ? t("bucket.name-rule") : "",
+      problem: isWrong ? t("bucket.name-rule") : isDenied ? t("bucket.create.denied") : "",
     }),
     h(Switch, { label: t("lock.enable"), hint: t("lock.create.about"), checked: hasLock, onChange: setLock }),
-    hasLock && h("p", { class: "note warn" }, t("lock.permanent")),
+    hasLock && h("p", { class: "note warn" }, isLockDenied ? t("lock.create.denied") : t("lock.permanent")),
   );
 }
 

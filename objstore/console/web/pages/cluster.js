@@ -39,7 +39,7 @@ export function Page({ place: { query } }) {
         ? h(Nodes, { ...cluster, ...shared }, h(Drives, { ...cluster, ...shared }))
         : h(Drives, { ...cluster, ...shared }),
       h(Tolerance, null),
-      h(Finder, { setPlaces, places, bucket: query.bucket, keyName: query.key }),
+      may("objstore:ExplainObject") && h(Finder, { setPlaces, places, bucket: query.bucket, keyName: query.key }),
     ]),
   );
 }

@@ -10,7 +10,7 @@ import { confirm, Item, ItemList, Properties, reportFailure } from "../parts/set
 import { h, useState } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
-import { may } from "../state/session.js";
+import { may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
 
 /** @typedef {{is_enabled: boolean, allows_encrypted: boolean, is_inherited?: boolean, bucket?: string}} Setting */
@@ -43,24 +43,25 @@ const edit = (/** @type {Setting} */ old, /** @type {() => Promise<void>} */ rel
 
 export function Page() {
   const loaded = useLoaded(readStore, []);
+  const none = useSession()?.user?.is_root ? t("compression.none") : t("compression.none.own");
   const draw = (/** @type {Api.StoreCompression} */ store) => {
     const mode = modeText(store);
-    const items = store.buckets.map((bucket) => h(Bucket, { key: bucket + mode, bucket }));
+    const items = store.buckets.map((bucket) => h(Bucket, { key: bucket + mode, bucket, isSupported: store.is_supported }));
     const change = h(Button, { icon: "settings", onClick: () => edit(store, loaded.reload) }, t("compression.default.edit"));
     return h(
       "section",
       { class: "load" },
       !store.is_supported && h("p", { class: "note warn" }, t("compression.upgrade")),
       h("p", null, t(store.is_fixed ? "compression.default.fixed" : "compression.default", { mode })),
-      h(ItemList, { items, none: t("compression.none") }, may(MANAGE) && !store.is_fixed && change),
+      h(ItemList, { items, none }, may(MANAGE) && store.is_supported && !store.is_fixed && change),
     );
   };
   const name = t("nav.compression");
   return h("div", { class: "page" }, h(Heading, { title: name, name, about: t("compression.about") }), showLoaded(loaded, draw));
 }
 
-/** @param {{bucket: string}} props */
-function Bucket({ bucket }) {
+/** @param {{bucket: string, isSupported: boolean}} props */
+function Bucket({ bucket, isSupported }) {
   const query = { bucket };
   /** @type {import("../state/loading.js").Loaded<Api.BucketCompression>} */
   const loaded = useLoaded((signal) => call("GET", "compression/bucket", { query, signal }), []);
@@ -79,8 +80,8 @@ function Bucket({ bucket }) {
       state: data && { text: modeText(data), kind: data.is_enabled ? "good" : undefined },
       actions: data && [
         !predicts && { text: t("compression.predict"), icon: "search", run: () => setPredicts(true) },
-        may(MANAGE) && { text: t("compression.edit"), icon: "settings", run: () => edit(data, reload) },
-        may(MANAGE) && data.is_enabled && !isRunning && { text: title, icon: "play", run: start },
+        may(MANAGE) && isSupported && { text: t("compression.edit"), icon: "settings", run: () => edit(data, reload) },
+        may(MANAGE) && isSupported && data.is_enabled && !isRunning && { text: title, icon: "play", run: start },
         may(MANAGE) && isRunning && { text: t("compression.cancel"), icon: "close", run: cancel },
       ],
     },

@@ -9,6 +9,7 @@ import { KeyTable } from "../parts/table.js";
 import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
 
 const REFRESH_MS = 2000;
@@ -60,7 +61,7 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
     {
       name: source,
       state: { text: t(isSilent ? "import.silent" : `import.${state}`), kind },
-      actions: [!isActive && { text: t("import.forget"), icon: "trash", run: forget }],
+      actions: [!isActive && may("objstore:ReportImport") && { text: t("import.forget"), icon: "trash", run: forget }],
     },
     isActive && isListed && left > 0 && h(Progress, { label: source, done: copied, all: copied + left, isSpoken: true }),
     h(Properties, { rows }),

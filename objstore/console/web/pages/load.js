@@ -11,7 +11,7 @@ import { Item, ItemList, Properties, reportFailure } from "../parts/settings.js"
 import { h, useState } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
-import { may } from "../state/session.js";
+import { isCluster, may, session } from "../state/session.js";
 import { t, textOr } from "../texts.js";
 
 const REFRESH_MS = 2000;
@@ -27,12 +27,16 @@ const listLimits = (signal) => call("GET", "rate-limits", { signal });
 const kindText = (/** @type {string} */ kind) => textOr(`subject.${kind}`, kind);
 const speed = (/** @type {number} */ bytes) => t("speed", { size: formatBytes(Math.round(bytes)) });
 
+const isRoot = () => session.get()?.user?.is_root;
+const about = () =>
+  [t("load.about"), isCluster() && t("load.about.nodes"), !isRoot() && t("load.about.account")].filter(Boolean).join(" ");
+
 export const Page = () =>
   h(
     "div",
     { class: "page" },
-    h(Heading, { title: t("nav.load"), name: t("nav.load"), about: t("load.about") }),
-    may("objstore:GetLoad") && h(Busiest, null),
+    h(Heading, { title: t("nav.load"), name: t("nav.load"), about: about() }),
+    (may("objstore:GetLoad") || !may("objstore:ListRateLimits")) && h(Busiest, null),
     may("objstore:ListRateLimits") && h(Limits, null),
   );
 
@@ -136,7 +140,8 @@ function LimitForm({ old, close, reload }) {
   };
   const isUnchanged = requests === oldRequests && size === oldSize;
   const isReady = Boolean(name) && !badRequests && !badSize && (Boolean(old) || !isUnchanged);
-  const options = KINDS.map((one) => /** @type {[string, string]} */ ([one, kindText(one)]));
+  const kinds = KINDS.filter((one) => one !== "ldap-user" || isRoot());
+  const options = kinds.map((one) => /** @type {[string, string]} */ ([one, kindText(one)]));
   const title = old ? t("limit.of", { name: visible(name) }) : t("limit.add");
   return h(
     Dialog,
@@ -145,7 +150,8 @@ function LimitForm({ old, close, reload }) {
     !old && [
       h(Choice, { label: t("limit.kind"), value: kind, options, onChange: setKind }),
       h(Field, { label: t("name"), value: name, onInput: setName, hint: kind === "oidc-user" ? t("limit.oidc") : "" }),
-      ["user", "role", "oidc-user"].includes(kind) &&
+      isRoot() &&
+        ["user", "role", "oidc-user"].includes(kind) &&
         h(Field, { label: t("limit.account"), value: account, onInput: setAccount, placeholder: "root" }),
     ],
     h(Field, { label: t("load.requests"), value: requests, onInput: setRequests, type: "number", problem: badRequests }),

@@ -25,6 +25,9 @@ const NAME = /^[A-Za-z0-9]([\w.-]{0,126}[A-Za-z0-9])?$/;
 const COLUMNS = /** @type {const} */ (["name", "master-key.provider", "master-key.version", "created"]);
 const ROTATE = "objstore:RotateMasterKey";
 
+/** @param {Api.VaultStatus | null} [vault] */
+const withVault = (vault) => (vault?.error ? { disabled: true, why: t("vault.needed") } : {});
+
 export function Page() {
   const loaded = useLoaded(readMasterKeys, []);
   const { reload } = loaded;
@@ -36,7 +39,8 @@ export function Page() {
     h(
       Heading,
       { title: t("nav.master-keys"), name: t("nav.master-keys"), about: t("master-keys.about") },
-      may("objstore:CreateMasterKey") && h(Button, { kind: "main", icon: "plus", onClick: create }, t("master-key.create")),
+      may("objstore:CreateMasterKey") &&
+        h(Button, { kind: "main", icon: "plus", onClick: create, ...withVault(loaded.data?.vault) }, t("master-key.create")),
     ),
     showLoaded(loaded, (state) => [
       h(Storage, { ...state, reload }),
@@ -86,7 +90,7 @@ function Storage({ protection, is_beside_data: isBesideData, needs_protect: need
         "div",
         { class: "note past" },
         h("p", null, t("protect.needed")),
-        may(ROTATE) && h(Button, { onClick: protect }, `${t("protect")}…`),
+        may(ROTATE) && h(Button, { onClick: protect, ...withVault(vault) }, `${t("protect")}…`),
       ),
   ];
 }
@@ -163,7 +167,7 @@ function Row({ name, arn, provider, version, created, is_default: isDefault, err
         label: t("actions-for", { name: visible(name) }),
         actions: [
           { text: t("copy.of", { name: "ARN" }), icon: "copy", run: () => void copy(arn) },
-          may(ROTATE) && { text: `${t("rotate")}…`, icon: "retry", run: rotate },
+          may(ROTATE) && !error && { text: `${t("rotate")}…`, icon: "retry", run: rotate },
         ],
       }),
     ),

@@ -38,6 +38,7 @@ import {
 } from "./attention.js";
 import { RequestsChart, TrafficChart } from "./charts.js";
 import { schemeWords } from "./drive.js";
+import { contentsOf, Space } from "./space.js";
 
 /** @typedef {import("../preact.js").ComponentChildren} Children */
 /** @template T @typedef {import("../state/loading.js").Loaded<T>} Loaded */
@@ -59,12 +60,15 @@ function useSource(isAllowed, read, refresh_ms = REFRESH_MS) {
   return loaded;
 }
 
-/** @param {AbortSignal} signal */
-async function listAllBuckets(signal) {
+/**
+ * @param {boolean} withContents
+ * @param {AbortSignal} signal
+ */
+async function listAllBuckets(withContents, signal) {
   /** @type {Api.Bucket[]} */
   const all = [];
   for (let after = /** @type {string | null} */ (""); after !== null; ) {
-    const page = await listBuckets({ after, limit: 1000 }, signal);
+    const page = await listBuckets({ after, limit: 1000, with_contents: withContents || undefined }, signal);
     all.push(...page.buckets);
     after = page.next;
   }
@@ -80,11 +84,12 @@ export function Page() {
   const scrub = useSource(may("objstore:GetActivity"), readScrub);
   const metrics = useSource(may("objstore:GetMetrics"), (signal) => readMetrics("hour", signal));
   const capacity = useSource(isOperator, readCapacity, SLOW_REFRESH_MS);
-  const buckets = useSource(true, listAllBuckets, SLOW_REFRESH_MS);
+  const buckets = useSource(true, (signal) => listAllBuckets(!isOperator, signal), SLOW_REFRESH_MS);
   const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
   const sources = [cluster, health, nodes, activity, scrub, metrics, buckets, warnings];
   const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
   const jobs = activity.data?.jobs ?? [];
+  const space = capacity.data?.breakdown;
   const isHealing = repairsOf(jobs).length > 0;
   const alerts = [
     ...(scrub.data ? scrubAlerts(scrub.data) : []),
@@ -111,12 +116,15 @@ export function Page() {
         ? [
             tile("overview.health", health, (data) => h(Health, { ...data, cluster: cluster.data })),
             tile("overview.stored", capacity, (data) => h(Stored, data)),
-            tile("overview.capacity", capacity, (data) => h(Capacity, data)),
+            tile("space.available", capacity, (data) => h(Capacity, data)),
           ]
         : tile("overview.own", buckets, (data) => h(Stored, totalsOf(data))),
     ),
+    useSession()?.server.is_dev && h("p", { class: "note warn" }, t("attention.dev")),
     h(Healing, { jobs }),
     (!isHealing || alerts.length > 0 || sources.some(({ error }) => error)) && h(Attention, { alerts, sources, refresh }),
+    space && h(Space, { contents: space.contents, space }),
+    !isOperator && buckets.data?.some(({ contents }) => contents) && h(Space, { contents: contentsOf(buckets.data) }),
     metrics.data && h(Traffic, metrics.data),
     h(Connection, null),
   );
@@ -171,11 +179,16 @@ const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physica
 ];
 
 /** @param {Api.Capacity} props */
-const Capacity = ({ size_bytes: size, free_bytes: free }) => [
-  h("p", { class: "figure" }, t("overview.free", { size: formatBytes(free) })),
-  h("progress", { value: size - free, max: size || 1, "aria-label": t("drive.used") }),
-  h("p", { class: "quiet" }, t("overview.used", { used: formatBytes(size - free), size: formatBytes(size) })),
-];
+function Capacity({ size_bytes: size, free_bytes: free, usable_free: usable }) {
+  const [small, large] = [usable[0], usable.at(-1)].map((one) => one && formatBytes(one.free_bytes));
+  const about = [t("space.available.about"), small !== large ? t("space.available.small", { size: small ?? "" }) : ""];
+  return [
+    h("p", { class: "figure" }, large ? `≈ ${large}` : t("overview.unknown")),
+    h("p", { class: "quiet" }, large ? about.join(" ") : t("space.available.unknown")),
+    h("progress", { value: size - free, max: size || 1, "aria-label": t("drive.used") }),
+    h("p", { class: "quiet" }, t("overview.used", { free: formatBytes(free), size: formatBytes(size) })),
+  ];
+}
 
 /**
  * "No issues" appears only after every source has loaded: a failed check is not a passed one.
@@ -185,6 +198,7 @@ const Capacity = ({ size_bytes: size, free_bytes: free }) => [
 function Attention({ alerts, sources, refresh }) {
   const error = sources.find((source) => source.error)?.error;
   const isComplete = sources.every((source) => source.data !== undefined);
+  const none = may("objstore:GetCluster") ? t("attention.none") : t("attention.none.partial");
   const rows = ["bad", "warn"].flatMap((kind) => alerts.filter((alert) => alert.kind === kind));
   return h(
     "section",
@@ -200,7 +214,7 @@ function Attention({ alerts, sources, refresh }) {
         ),
       ),
     !error && !isComplete && h(Waiting, null),
-    !error && isComplete && !rows.length && h("p", { class: "note good" }, t("attention.none")),
+    !error && isComplete && !rows.length && h("p", { class: "note good" }, none),
   );
 }
 

@@ -95,12 +95,17 @@ function Pass({ pass, title }) {
 
 /** @param {{count: number}} props */
 function Losses({ count }) {
+  const mayList = may("objstore:ExplainObject");
   const [after, setAfter] = useState("");
-  const loaded = useLoaded((signal) => listUnrecoverable(after, signal), [after, count]);
+  const loaded = useLoaded(
+    async (signal) => (mayList ? listUnrecoverable(after, signal) : { objects: [], next: null }),
+    [after, count],
+  );
   return h(
     "section",
     { class: "losses" },
     h(Health, { kind: "bad", title: t("unrecoverable", { count }), problems: {} }, h("p", null, t("unrecoverable.about"))),
+    !mayList && h("p", { class: "quiet" }, t("unrecoverable.denied")),
     showLoaded(loaded, ({ objects, next }) => [
       h(
         "ul",

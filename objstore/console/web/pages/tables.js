@@ -1,6 +1,7 @@
 // The Iceberg tables page: the warehouses, the namespaces of one warehouse, or the schema and snapshots of one table.
 
 import { asked } from "../admin.js";
+import { shellWord } from "../commands.js";
 import { formatFullTime, formatNumber } from "../format.js";
 import { Button } from "../parts/button.js";
 import { copy } from "../parts/clipboard.js";
@@ -12,6 +13,7 @@ import { Fragment, h } from "../preact.js";
 import { ask } from "../request.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
 
 const SEPARATOR = "\x1f";
@@ -48,12 +50,18 @@ function Warehouses() {
   return showLoaded(loaded, ({ buckets }) =>
     buckets.length
       ? h(ItemList, { none: "", items: buckets.map((name) => link(href("tables", name), name)) })
-      : h(
-          Empty,
-          { icon: "bucket", title: t("tables.no-warehouses") },
-          h("p", null, t("tables.start")),
-          h("code", null, "objstore-node warehouse add BUCKET"),
-        ),
+      : h(NoWarehouses, null),
+  );
+}
+
+function NoWarehouses() {
+  const { user, server } = useSession() ?? {};
+  const mayAdd = may("s3:CreateBucket") && may("iam:CreateUser");
+  return h(
+    Empty,
+    { icon: "bucket", title: user?.is_root ? t("tables.no-warehouses") : t("tables.no-warehouses.own") },
+    h("p", null, mayAdd ? t("tables.start") : t("tables.ask")),
+    mayAdd && h("code", null, `objstore-node warehouse add BUCKET --url ${shellWord(server?.s3_url ?? "")}`),
   );
 }
 

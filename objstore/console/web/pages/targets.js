@@ -71,8 +71,9 @@ function TargetRow({ target, reload }) {
       name,
       state: status === "unknown" ? undefined : { text: t(`target.${status}`), kind: status === "online" ? "good" : "bad" },
       actions: [
-        may(MANAGE) && { text: t("target.test"), icon: "play", run: () => reportFailure(test()) },
-        { text: t("copy.of", { name: "ARN" }), icon: "copy", run: () => void copy(arn) },
+        // A target whose definition is unreadable has no ARN, and can only be removed.
+        may(MANAGE) && Boolean(arn) && { text: t("target.test"), icon: "play", run: () => reportFailure(test()) },
+        Boolean(arn) && { text: t("copy.of", { name: "ARN" }), icon: "copy", run: () => void copy(arn) },
         may(MANAGE) && source === "api" && { text: `${t("remove")}…`, icon: "trash", isDanger: true, run: remove },
       ],
     },

@@ -7,7 +7,7 @@ import { useRepeated } from "../state/repeated.js";
 import { t, textOr } from "../texts.js";
 
 const LOOK_MS = 10_000;
-const GUARANTEES = /** @type {const} */ (["no_data_loss", "reads", "writes"]);
+const GUARANTEES = /** @type {const} */ (["no_data_loss", "older_writes", "reads", "writes"]);
 const KINDS = /** @type {const} */ (["nodes", "drives", "zones", "drives_after_node"]);
 
 export function Tolerance() {
@@ -20,7 +20,7 @@ export function Tolerance() {
   if (!data || error) return null;
   const kinds = KINDS.filter((kind) => data.reads[kind]);
   const title = t(data.is_lower_bound ? "tolerance.at-least" : "tolerance.title");
-  const goal = data.data ? [t("tolerance.goal", { goal: data.data })] : [];
+  const goal = data.data && data.data !== "two-nodes" ? [t("tolerance.goal", { goal: data.data })] : [];
   return h(
     "section",
     { class: "tolerance" },
@@ -43,24 +43,25 @@ export function Tolerance() {
       h(
         "tbody",
         null,
-        GUARANTEES.map((name) =>
+        GUARANTEES.filter((name) => data[name]).map((name) =>
           h(
             "tr",
             null,
-            h("th", { scope: "row" }, t(`tolerance.${name === "no_data_loss" ? "no-data-loss" : name}`)),
+            h("th", { scope: "row" }, textOr(`tolerance.${name.replaceAll("_", "-")}`, name)),
             kinds.map((kind) =>
-              h("td", null, limitWords(data[name][kind], kind === "drives_after_node" ? "–" : t("tolerance.failing"))),
+              h("td", null, limitWords(data[name]?.[kind], kind === "drives_after_node" ? "–" : t("tolerance.failing"))),
             ),
           ),
         ),
       ),
     ),
+    data.older_writes && h("p", { class: "quiet" }, t("tolerance.older-writes.about")),
     h("p", { class: "quiet" }, [t("tolerance.chosen", { count: data.tolerance }), ...goal, ...data.notes].join(" ")),
   );
 }
 
 /**
- * @param {Api.LossLimit | null} limit
+ * @param {Api.LossLimit | null | undefined} limit
  * @param {string} negative the text for -1
  */
 function limitWords(limit, negative) {
