@@ -73,22 +73,20 @@ def usable_free(
 
 
 def _divide(
-    contents: Contents, files: FileBytes, scheme: Scheme, catalog_copies: int
+    space: SpaceBreakdown, files: FileBytes, scheme: Scheme, catalog_copies: int
 ) -> SpaceBreakdown:
     """Divide the measured files into data and overhead. Files do not show their scheme, so the default one is assumed."""
+    contents = space.contents
     logical = contents.current_bytes + contents.noncurrent_bytes
     logical += contents.retained_bytes + contents.upload_bytes
     in_shards = min(logical, files.shards * scheme.k // scheme.width)
     inline = min(logical - in_shards, files.catalog // catalog_copies)
     redundancy = (files.shards - in_shards if scheme.m else 0) + inline * (catalog_copies - 1)
-    total = sum(msgspec.structs.astuple(files))
-    return SpaceBreakdown(
-        contents=contents,
+    return msgspec.structs.replace(
+        space,
         saved_bytes=logical - in_shards - inline,
         redundancy_bytes=redundancy,
-        trash_bytes=files.trash,
-        other_bytes=total - in_shards - inline - redundancy - files.trash,
-        total_bytes=total,
+        other_bytes=files.total_bytes - in_shards - inline - redundancy - files.trash,
     )
 
 
@@ -136,17 +134,27 @@ class CapacityReader:
     def _breakdown(
         self, contents: Contents, space: Measurement, usable: Sequence[UsableSpace]
     ) -> SpaceBreakdown:
-        rings, found = self.store.rings, SpaceBreakdown(contents=contents)
-        if space.files is not None and not space.is_physical_partial:
-            scheme = rings.schemes.of_class(is_reduced=self.store.is_reduced)
-            is_replicated = len(rings.current.members) >= _CATALOG_COPIES
-            found = _divide(contents, space.files, scheme, _CATALOG_COPIES if is_replicated else 1)
+        rings, is_reduced, files = self.store.rings, self.store.is_reduced, space.files
+        found = SpaceBreakdown(
+            contents=contents,
+            trash_bytes=files.trash,
+            total_bytes=files.total_bytes,
+            is_partial=space.is_physical_partial or not space.has_all_files,
+        )
+        if not found.is_partial:
+            copies = _CATALOG_COPIES if len(rings.current.members) >= _CATALOG_COPIES else 1
+            found = _divide(found, files, rings.schemes.of_class(is_reduced=is_reduced), copies)
+
+        def available(free: UsableSpace) -> int:
+            scheme = rings.schemes.for_size(free.object_bytes_max, is_reduced=is_reduced)
+            return free.free_bytes + files.trash * scheme.k // scheme.width
+
         return msgspec.structs.replace(
             found,
             age_s=space.age_s,
             trash_retention_s=self.trash_retention_s,
-            available_bytes=usable[-1].free_bytes if usable else None,
-            available_small_bytes=usable[0].free_bytes if usable else None,
+            available_bytes=available(usable[-1]) if usable else None,
+            available_small_bytes=available(usable[0]) if usable else None,
         )
 
 

@@ -214,7 +214,7 @@ class DriveMonitor:
             while True:
                 health = await _in_thread(thread, partial(self._poll, data_dir, previous, stopped))
                 self._replicas.limit(data_dir.drive_id, lacks_room=health.lacks_room)
-                if count and health != previous:  # The first check keeps the cause of the startup.
+                if count and health.state is not previous.state:  # Startup's cause is more exact.
                     _update_cause(data_dir, health.state)
                 count = count + 1 if health == previous else 1
                 previous = health

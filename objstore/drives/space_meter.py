@@ -65,6 +65,10 @@ class FileBytes(msgspec.Struct, frozen=True):
     trash: int = 0
     other: int = 0
 
+    @property
+    def total_bytes(self) -> int:
+        return self.shards + self.catalog + self.trash + self.other
+
     @classmethod
     def total(cls, parts: Iterable[FileBytes]) -> FileBytes:
         return cls(*map(sum, zip(*map(msgspec.structs.astuple, parts), strict=True)))
@@ -77,8 +81,9 @@ class Measurement(msgspec.Struct, frozen=True, kw_only=True):
     """Always 0. Older releases respond with a `Space`."""
     physical_bytes: int = 0
     is_physical_partial: bool = False
-    files: FileBytes | None = None
-    """Null if a node runs an older release."""
+    files: FileBytes = FileBytes()
+    has_all_files: bool = False
+    """False if `files` omits a node that runs an older release."""
     age_s: int = 0
     """The time since the oldest of the walks began."""
 
@@ -128,9 +133,9 @@ class SpaceMeter(Job):
         """Return the physical bytes of all nodes."""
         own, remote = await asyncio.gather(self.local(), PHYSICAL.broadcast(self._others, None))
         nodes = [own, *remote.responses.values()]
-        files = [one.files for one in nodes if one.files is not None]
         return Measurement(
-            files=FileBytes.total(files) if len(files) == len(nodes) else None,
+            files=FileBytes.total(one.files for one in nodes),
+            has_all_files=all(one.has_all_files for one in nodes),
             age_s=max(one.age_s for one in nodes),
             physical_bytes=sum(one.physical_bytes for one in nodes),
             is_physical_partial=bool(remote.errors) or any(n.is_physical_partial for n in nodes),
@@ -151,6 +156,7 @@ class SpaceMeter(Job):
             physical_bytes=files.shards + files.catalog,
             is_physical_partial=None in found,
             files=files,
+            has_all_files=True,
             age_s=round(monotonic() - self._measured_s) if any(found) else 0,
         )
 

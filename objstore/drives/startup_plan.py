@@ -50,7 +50,7 @@ REPLICATED_MIN: Final = 3
 """Minimum number of directories for a replicated catalog."""
 
 
-_MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
+_MISSING = "its drive is not there: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
 OUTDATED: Final = "it is an outdated copy of the drive, and is rebuilt once the other replicas hold all of its catalog"
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import ceil
 from typing import Final
 
 import msgspec
 
 __all__ = ["Contents", "SpaceBreakdown", "UsableSpace", "format_size"]
 
-_RECENT_S: Final = 300
+_RECENT_S: Final = 5
 
 
 class UsableSpace(msgspec.Struct, frozen=True):
@@ -35,51 +36,55 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SpaceBreakdown(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the space of the data directories goes. The parts, less `saved_bytes`, add up to `total_bytes`.
-
-    The measured figures are null while a drive is offline or not measured yet, or a node runs an older release.
-    """
+    """Where the space of the data directories goes. The parts, less `saved_bytes`, add up to `total_bytes`."""
 
     contents: Contents
     saved_bytes: int | None = None
-    """What compression and copies that share their data save. An estimate."""
+    """What compression and copies that share their data save, and what was written since the measurement. An estimate."""
     redundancy_bytes: int | None = None
     """Replicas and parity shards. An estimate."""
-    trash_bytes: int | None = None
+    trash_bytes: int = 0
     """Deleted shards, with their redundancy. A drive that needs the space purges them early."""
     other_bytes: int | None = None
     """Metadata, ballast files, the control store, etcd and the quarantine."""
-    total_bytes: int | None = None
+    total_bytes: int = 0
+    is_partial: bool = False
+    """A drive is offline or not measured yet, or a node runs an older release. The trash and the total then omit those drives,
+    and the figures that derive from them are null."""
     age_s: int = 0
     """The age of the measurement."""
     trash_retention_s: float = 0.0
     available_bytes: int | None = None
-    """The bytes of large objects that fit before the first drive reaches its reserve, not counting the space of the trash."""
+    """The bytes of large objects that fit before the first drive reaches its reserve. This includes the space of the trash."""
     available_small_bytes: int | None = None
     """The same for the smallest objects that are not inline, which can need more redundancy."""
 
     def lines(self) -> Iterator[str]:
         contents = self.contents
         about = "about " * contents.is_estimate
+        at_least = "at least " * self.is_partial
+        is_old = self.age_s > _RECENT_S
+        saved = "saved by compression and shared copies" + ", or not measured yet" * is_old
         rows = [
             ("current objects", about, contents.current_bytes),
             ("noncurrent versions", about, contents.noncurrent_bytes),
             ("kept by restore windows and snapshots", about, contents.retained_bytes),
             ("incomplete uploads", "", contents.upload_bytes),
-            *[("saved by compression and shared copies", "about -", self.saved_bytes)]
-            * bool(self.saved_bytes),
+            *([(saved, "about -", self.saved_bytes)] if self.saved_bytes else []),
             ("redundancy", "about ", self.redundancy_bytes),
-            ("trash", "", self.trash_bytes),
+            ("trash", at_least, self.trash_bytes),
             ("metadata and other files", "", self.other_bytes),
         ]
-        if self.total_bytes is None:
-            yield "Space used: unknown, because a drive is offline or not measured yet, or a node runs an older release"
-        else:
-            age = f", measured {self.age_s // 60} min ago" * (self.age_s > _RECENT_S)
-            yield f"Space used: {format_size(self.total_bytes)}{age}"
+        age = f", measured in the last {ceil(self.age_s / 60)} min" * is_old
+        gap = " (a drive is offline or not measured yet, or a node runs an older release)"
+        yield f"Space used: {at_least}{format_size(self.total_bytes)}{age}{gap * self.is_partial}"
         width = max(len(row[0]) for row in rows)
         for name, prefix, size in rows:
-            text = "unknown" if size is None else prefix * bool(size) + format_size(size)
+            text = (
+                "unknown"
+                if size is None
+                else prefix * bool(size or prefix == at_least) + format_size(size)
+            )
             yield f"  {name:<{width}}  {text}"
         if self.available_bytes is None:
             yield "Room for new objects: unknown while a drive is offline or not measured yet"

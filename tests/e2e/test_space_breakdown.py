@@ -37,9 +37,8 @@ def check(store, contents, *, trash, overhead):
             "saved_bytes": 0,
         }
         measured = {name: found[name] for name in expected}
-        return (
-            measured == pytest.approx(expected, abs=3 * MIB) and found["available_bytes"] and found
-        )
+        is_complete = found["available_bytes"] and not found["is_partial"]
+        return is_complete and measured == pytest.approx(expected, abs=3 * MIB) and found
 
     found = wait_until(is_right, "figures that match the directories")
     logical = [found["contents"][kind] for kind in KINDS]
@@ -83,8 +82,8 @@ def test_the_parts_add_up_to_the_size_of_the_directories(nodes, drives):
         assert "  trash  " in store.cluster_command(1, "status").stdout
         store.kill(2)
         wait_until(
-            lambda: "Space used: unknown" in store.cluster_command(0, "status").stdout,
-            "that the lost node makes the figures unknown",
+            lambda: "Space used: at least" in store.cluster_command(0, "status").stdout,
+            "that the lost node makes the figures partial",
         )
 
 
@@ -102,6 +101,8 @@ def test_an_offline_drive_has_the_cause_of_its_present_state():
         wait_for("mount an empty filesystem here")
         status = store.run(CURRENT, "status", "--url", store.url(0)).stdout
         assert "OFFLINE: directory was replaced" in status
-        assert "Space used: unknown" in status
+        assert "Space used: at least" in status
         lost.rmdir()
         wait_for("directory is missing")
+        store.restart(0)  # This creates the directory again.
+        wait_for("its drive is not there")

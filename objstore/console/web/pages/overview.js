@@ -179,9 +179,11 @@ const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physica
 ];
 
 /** @param {Api.Capacity} props */
-function Capacity({ size_bytes: size, free_bytes: free, usable_free: usable }) {
-  const [small, large] = [usable[0], usable.at(-1)].map((one) => one && formatBytes(one.free_bytes));
-  const about = [t("space.available.about"), small !== large ? t("space.available.small", { size: small ?? "" }) : ""];
+function Capacity({ size_bytes: size, free_bytes: free, breakdown: space }) {
+  const [small, large] = [space?.available_small_bytes, space?.available_bytes].map((one) =>
+    typeof one === "number" ? formatBytes(one) : "",
+  );
+  const about = [t("space.available.about"), small !== large ? t("space.available.small", { size: small }) : ""];
   return [
     h("p", { class: "figure" }, large ? `≈ ${large}` : t("overview.unknown")),
     h("p", { class: "quiet" }, large ? about.join(" ") : t("space.available.unknown")),

@@ -12,6 +12,7 @@ import { h } from "../preact.js";
 import { go, href } from "../router.js";
 import { listSnapshots } from "../snapshots.js";
 import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
 
 /** Each row takes a request of its own. */
@@ -22,14 +23,15 @@ const PAGE_ROWS = 25;
  * @param {AbortSignal} signal
  */
 async function loadRow(bucket, signal) {
-  const link = h("a", { href: href("settings", bucket, "", { tab: "snapshots" }) }, h(Name, null, bucket));
+  const name = h(Name, null, bucket);
   try {
     const { snapshots, retained_bytes: retained } = await listSnapshots(bucket, signal);
     const latest = snapshots.at(-1);
     const count = t("snapshot.count", { count: snapshots.length });
+    const link = h("a", { href: href("settings", bucket, "", { tab: "snapshots" }) }, name);
     return [link, count, latest && formatTime(new Date(latest.created)), retained > 0 && formatBytes(retained)];
   } catch (error) {
-    return [link, h("span", { class: "quiet" }, explain(error)), "", ""];
+    return [name, h("span", { class: "quiet" }, explain(error)), "", ""];
   }
 }
 
@@ -43,16 +45,17 @@ export function Page({ place }) {
   const loaded = useLoaded(load, [find, after]);
   const title = t("nav.snapshots");
   const columns = [title, t("snapshot.latest"), t("snapshot.retained")];
+  const none = may("s3:ListAllMyBuckets") ? t("bucket.none") : t("bucket.none.own");
   const onInput = (/** @type {string} */ text) => go(href("snapshots", "", "", { find: text }), { replace: true });
   return h(
     "div",
     { class: "page" },
-    h(Heading, { title, name: title, about: `${t("snapshot.about")} ${t("snapshot.choose")}` }),
+    h(Heading, { title, name: title, about: t("snapshot.about") }),
     h("div", { class: "toolbar" }, h(Search, { value: find, label: t("bucket.find"), onInput })),
     showLoaded(loaded, ({ rows, next }) => [
       rows.length
         ? h(KeyTable, { caption: title, first: t("bucket"), columns, rows })
-        : h(Empty, { icon: "camera", title: find ? t("nothing-begins", { name: quoted(find) }) : t("bucket.none") }),
+        : h(Empty, { icon: "camera", title: find ? t("nothing-begins", { name: quoted(find) }) : none }),
       next && h(LinkButton, { href: href("snapshots", "", "", { find, after: next }) }, t("snapshot.next-page")),
     ]),
   );

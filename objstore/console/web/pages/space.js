@@ -4,9 +4,12 @@ import { formatBytes, formatDuration } from "../format.js";
 import { h } from "../preact.js";
 import { t } from "../texts.js";
 
-/** @typedef {{name: import("../texts.js").TextKey, bytes: number | null, about?: string, isEstimate?: boolean}} Part */
+/**
+ * @typedef {{name: import("../texts.js").TextKey, bytes: number | null, about?: string, isEstimate?: boolean,
+ *   isPartial?: boolean}} Part
+ */
 
-const RECENT_S = 300;
+const RECENT_S = 5;
 
 /**
  * Add up the contents of the buckets that the user may list completely.
@@ -37,13 +40,14 @@ const logicalParts = ({ is_estimate: isEstimate, ...contents }) => [
 /** @type {(space: Api.SpaceBreakdown) => Part[]} */
 function physicalParts(space) {
   const time = formatDuration(space.trash_retention_s);
+  const name = space.age_s > RECENT_S ? "space.saved.or-new" : "space.saved";
   /** @type {Part[]} */
-  const saved = space.saved_bytes ? [{ name: "space.saved", bytes: -space.saved_bytes, isEstimate: true }] : [];
+  const saved = space.saved_bytes ? [{ name, bytes: -space.saved_bytes, isEstimate: true }] : [];
   return [
     ...saved,
     { name: "space.redundancy", bytes: space.redundancy_bytes, isEstimate: true, about: t("space.redundancy.about") },
-    { name: "space.trash", bytes: space.trash_bytes, about: t("space.trash.about", { time }) },
-    { name: "space.other", bytes: space.other_bytes },
+    { name: "space.trash", bytes: space.trash_bytes, isPartial: space.is_partial, about: t("space.trash.about", { time }) },
+    { name: "space.other", bytes: space.other_bytes, about: t("space.other.about") },
   ];
 }
 
@@ -51,10 +55,9 @@ function physicalParts(space) {
 export function Space({ contents, space }) {
   const parts = [...logicalParts(contents), ...(space ? physicalParts(space) : [])];
   const whole = parts.reduce((sum, { bytes }) => sum + Math.max(0, bytes ?? 0), 0) || 1;
-  const total = space?.total_bytes;
   const notes = [
     parts.some(({ isEstimate, bytes }) => isEstimate && bytes) && t("space.estimate"),
-    total === null && t("space.unknown"),
+    space?.is_partial && t("space.unknown"),
     space && space.age_s > RECENT_S && t("space.age", { time: formatDuration(space.age_s) }),
   ].filter(Boolean);
   return h(
@@ -65,15 +68,15 @@ export function Space({ contents, space }) {
       "ul",
       { class: "tile" },
       parts.map((part) => h(Row, { ...part, whole, key: part.name })),
-      total !== undefined && h(Row, { name: "space.total", bytes: total, whole: 0 }),
+      space && h(Row, { name: "space.total", bytes: space.total_bytes, isPartial: space.is_partial, whole: 0 }),
     ),
     notes.length > 0 && h("p", { class: "quiet" }, notes.join(" ")),
   );
 }
 
 /** @param {Part & {whole: number}} props */
-function Row({ name, bytes, about, isEstimate, whole }) {
-  const sign = `${isEstimate && bytes ? "≈ " : ""}${bytes && bytes < 0 ? "−" : ""}`;
+function Row({ name, bytes, about, isEstimate, isPartial, whole }) {
+  const sign = `${isPartial ? "≥ " : ""}${isEstimate && bytes ? "≈ " : ""}${bytes && bytes < 0 ? "−" : ""}`;
   return h(
     "li",
     { class: whole ? "" : "total" },
