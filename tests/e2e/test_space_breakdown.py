@@ -71,6 +71,10 @@ def test_the_parts_add_up_to_the_size_of_the_directories(nodes, drives):
             s3.delete_object(Bucket=bucket, Key="k")
         check(store, (4, 10, 8, 6), trash=12, overhead=parity / data)
 
+        capacity = store.admin(0, "capacity")
+        room = capacity["breakdown"]["available_bytes"] - capacity["usable_free"][-1]["free_bytes"]
+        assert room == pytest.approx(12 * MIB, abs=3 * MIB), "the trash counts as free"
+
         store.stop(*store.nodes)
         store.start_all()
         check(store, (4, 10, 8, 6), trash=12, overhead=parity / data)

@@ -182,7 +182,7 @@ function loadStyle(name) {
  */
 async function loadPage(name) {
   if (name === "buckets") return PAGES[name]();
-  pageStyles ??= Promise.all(["objects", "pages"].map(loadStyle));
+  pageStyles ??= Promise.all(["objects", "pages", "overview"].map(loadStyle));
   const [module] = await Promise.all([PAGES[name](), pageStyles, loadPageTexts()]);
   return module;
 }
