@@ -209,6 +209,7 @@ def test_backend(backend, workers, code):
         check_change_feed(store)
         check_restore(store)
         check_links(store)
+        check_space(store)
         check_compression(store)
         check_website(store)
         check_rate_limits(store)
@@ -218,6 +219,18 @@ def test_backend(backend, workers, code):
             check_offline_drive(store)
         if backend == "cluster":
             check_offline_replicas(store)
+
+
+def check_space(store):
+    """The contents of the buckets are divided by kind, and the drives are measured."""
+    s3 = store.client(0, attempts=5)
+    s3.create_bucket(Bucket="space")
+    s3.put_bucket_versioning(Bucket="space", VersioningConfiguration={"Status": "Enabled"})
+    for size in (300, 20):
+        s3.put_object(Bucket="space", Key="k", Body=bytes(size))
+    contents = store.admin(0, "buckets?prefix=space&with_contents=true")["buckets"][0]["contents"]
+    assert (contents["current_bytes"], contents["noncurrent_bytes"]) == (20, 300)
+    wait_until(lambda: store.admin(0, "capacity")["breakdown"]["other_bytes"], "a measurement")
 
 
 def scrape(store, node):

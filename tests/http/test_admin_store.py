@@ -113,6 +113,8 @@ def test_physical_bytes_count_shared_data_once(run, tmp_path, directories, raw_p
             catalog_bytes = sum(path.stat().st_blocks * 512 for path in files)
             expected = raw_per_byte * size + catalog_bytes
             assert found["physical_bytes"] == pytest.approx(expected, abs=size // 4)
+            saved_bytes = found["breakdown"]["saved_bytes"]
+            assert saved_bytes == pytest.approx((names_count - 1) * size, abs=size // 2)
 
         drives = (await browser.api("GET", "cluster"))[1]["drives"]
         roots = [Path(drive["directory"]) for drive in drives]
