@@ -50,7 +50,9 @@ def test_released_commands_are_accepted(released):
     current = surface.commands()
     changes = differences(released["commands"], current)
     became_optional = "/required was True and is now False"
-    assert [change for change in changes if not change.endswith(became_optional)] == []
+    # It collects its values only to reject a second file, which used to replace the first one silently.
+    rejects_repetition = "--setup-file/multiple was False and is now True"
+    assert [one for one in changes if not one.endswith((became_optional, rejects_repetition))] == []
     assert list(new_required_inputs(released["commands"], current)) == []
 
 

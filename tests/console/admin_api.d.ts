@@ -37,6 +37,7 @@ declare namespace Api {
     snapshot_bytes: number | null;
     shared_bytes: number | null;
     used_bytes: number | null;
+    contents: Contents | null;
     quota_bytes: number | null;
     quota_objects: number | null;
     is_public: boolean;
@@ -63,6 +64,12 @@ declare namespace Api {
     size_bytes: number;
     job: CompressionProgress | null;
   };
+  type BucketPermissions = {
+    exists: boolean;
+    read: string;
+    write: string;
+    earlier: Array<string>;
+  };
   type BucketSnapshot = {
     id: string;
     name: string;
@@ -83,6 +90,7 @@ declare namespace Api {
     prefix?: string;
     after?: string;
     limit?: number;
+    with_contents?: boolean;
   };
   type Capacity = {
     size_bytes: number;
@@ -94,6 +102,7 @@ declare namespace Api {
     physical_bytes: number;
     is_physical_partial: boolean;
     usable_free: Array<UsableSpace>;
+    breakdown: SpaceBreakdown | null;
   };
   type Cause = "acl" | "copy" | "delete" | "expire" | "expire-marker" | "legal-hold" | "marker" | "multipart" | "post" | "put" | "retention" | "tags" | "tags-delete" | "transition";
   type ChangeAsked = {
@@ -168,6 +177,13 @@ declare namespace Api {
     predicted_bytes: number | null;
     unreadable: number;
     next: string;
+  };
+  type Contents = {
+    current_bytes: number;
+    noncurrent_bytes: number;
+    retained_bytes: number;
+    upload_bytes: number;
+    is_estimate: boolean;
   };
   type DeletedKey = {
     key: string;
@@ -352,6 +368,16 @@ declare namespace Api {
     out: string;
     share: number;
   };
+  type IamAnswers = {
+    answers: Array<boolean>;
+  };
+  type IamQuestion = {
+    action: string;
+    parameters?: Record<string, string>;
+  };
+  type IamQuestions = {
+    questions: Array<IamQuestion>;
+  };
   type ImportFailure = {
     bucket: string;
     key: string;
@@ -433,6 +459,24 @@ declare namespace Api {
   };
   type JobsToResume = {
     kinds: Array<"lifecycle" | "notifications" | "replication">;
+  };
+  type KeyOptions = {
+    has_keys: boolean;
+    may_create_service_account: boolean;
+    may_create_iam_key: boolean;
+    has_all_iam_keys: boolean;
+    may_change_password: boolean;
+    lifetime_s_max: number | null;
+  };
+  type KeyOwner = {
+    user?: string;
+  };
+  type KeysAsked = {
+    user?: string;
+    is_all?: boolean;
+    find?: string;
+    after?: string;
+    limit?: number;
   };
   type LdapPolicies = {
     kind: string;
@@ -573,6 +617,7 @@ declare namespace Api {
     bucket: string;
     key?: string;
     prefix?: string | null;
+    is_new?: boolean;
   };
   type MoveProgress = {
     ring_version: number;
@@ -591,6 +636,10 @@ declare namespace Api {
     superseded: string;
     missing_bytes: Record<string, number>;
     most_free_bytes: Record<string, number>;
+  };
+  type NewCredentials = {
+    access_key: string;
+    secret_key: string;
   };
   type NewPinnedCredentials = {
     bucket: string;
@@ -612,6 +661,14 @@ declare namespace Api {
   type NewRestoreWindow = {
     bucket: string;
     seconds: number;
+  };
+  type NewServiceAccount = {
+    name?: string | null;
+    description?: string | null;
+    expires?: string | null;
+    policy?: string | null;
+    status?: "active" | "inactive" | null;
+    user?: string;
   };
   type NewShare = {
     bucket: string;
@@ -717,6 +774,10 @@ declare namespace Api {
     catalog_partitions_left: number;
     tiebreakers: Array<string>;
     is_shrunk: boolean;
+  };
+  type PasswordChange = {
+    current?: string;
+    new?: string;
   };
   type PausedJobs = {
     paused: Array<"lifecycle" | "notifications" | "replication">;
@@ -985,6 +1046,17 @@ declare namespace Api {
     limit?: number;
     after?: string;
   };
+  type ServiceAccountChange = {
+    name?: string | null;
+    description?: string | null;
+    expires?: string | null;
+    policy?: string | null;
+    status?: "active" | "inactive" | null;
+    access_key: string;
+  };
+  type ServiceAccountName = {
+    access_key: string;
+  };
   type SetupChange = {
     action: "create" | "remove" | "update";
     section: string;
@@ -1015,6 +1087,34 @@ declare namespace Api {
   };
   type Shares = {
     shares: Array<ShownShare>;
+  };
+  type ShownKey = {
+    access_key: string;
+    kind: "configured" | "iam" | "service-account";
+    owner: string;
+    owner_kind: "account" | "ldap" | "oidc" | "user";
+    account_id: string;
+    name: string;
+    description: string;
+    status: "active" | "expired" | "inactive" | "suspended";
+    created: string | null;
+    expires: string | null;
+    policy: string;
+    bucket: string;
+    is_read_only: boolean;
+    is_declared: boolean;
+    is_last: boolean;
+    may_update: boolean;
+    may_activate: boolean;
+    may_restrict: boolean;
+    may_delete: boolean;
+  };
+  type ShownKeys = {
+    keys: Array<ShownKey>;
+    total: number;
+    active: number;
+    is_partial: boolean;
+    next: string | null;
   };
   type ShownShare = {
     id: string;
@@ -1067,6 +1167,19 @@ declare namespace Api {
   };
   type SnapshotSchedules = {
     schedules: Array<SnapshotSchedule>;
+  };
+  type SpaceBreakdown = {
+    contents: Contents;
+    saved_bytes: number | null;
+    redundancy_bytes: number | null;
+    trash_bytes: number;
+    other_bytes: number | null;
+    total_bytes: number;
+    is_partial: boolean;
+    age_s: number;
+    trash_retention_s: number;
+    available_bytes: number | null;
+    available_small_bytes: number | null;
   };
   type StoreCompression = {
     is_enabled: boolean;
