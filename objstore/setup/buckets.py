@@ -7,6 +7,7 @@ import json
 from functools import partial
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import asdict, replace
 
 from objstore.iam.principals import PrincipalIds
@@ -25,6 +26,7 @@ from objstore.setup.plan import Plan, SetupChange, SetupDifference, Stage, Step,
 from objstore.setup.problems import Conflict, cause_of
 from objstore.setup.records import Records
 from objstore.setup.store import Store
+from objstore.setup.takeovers import Takeovers
 from objstore.setup.values import compact
 
 _KEPT: Final = frozenset({"versioning", "object_lock", "restore_window"})
@@ -41,24 +43,50 @@ class BucketPlanner:
     """`identities` are the planned ones, which a bucket policy may name before they exist."""
 
     def __init__(
-        self, store: Store, buckets: dict[str, schema.Bucket], plan: Plan, identities: Records
+        self,
+        store: Store,
+        buckets: dict[str, schema.Bucket],
+        plan: Plan,
+        identities: Records,
+        takeovers: Takeovers,
     ) -> None:
         self._store, self._buckets, self._plan = store, buckets, plan
-        self._identities = identities
+        self._identities, self._takeovers = identities, takeovers
         self._principals = PrincipalIds(store.directory, planned=identities.find)
 
     async def plan(self) -> None:
         plan = self._plan
         plan.declared["buckets"] = set(self._buckets)
-        for name in sorted(plan.owned.get("buckets", set()) - self._buckets.keys()):
+        manual = await self._manual_settings()
+        for name in sorted(plan.owned.get("buckets", set()) - self._buckets.keys() - manual.keys()):
             plan.notes.append(
                 f"The bucket {name} has left the file. It stays, with its objects, its policy and its other settings."
             )
-        for name, declared in self._buckets.items():
+        for name in self._buckets | manual:
             with plan.problems.at(f"buckets.{name}"):
-                await self._compare(name, declared)
+                await self._compare(name, self._buckets.get(name), manual.get(name, {}))
             await asyncio.sleep(0)
         await self._note_lost_principals()
+
+    async def _manual_settings(self) -> dict[str, dict[str, Any]]:
+        """Return the values that a later file has overwritten and that this run restores, by bucket and setting."""
+        found: dict[str, dict[str, Any]] = {}
+        for place, takeover in self._takeovers.ending.items():
+            section, _, rest = place.partition(".")
+            name, _, key = rest.rpartition(".")
+            if section != "buckets" or not (bucket := await self._store.registry.find(name)):
+                continue
+            if _as_json(key, await read_setting(self._store, bucket, key)) == takeover.written:
+                found.setdefault(name, {})[key] = _from_json(key, takeover.manual)
+        return found
+
+    def _note_takeovers(self, name: str, old: dict[str, Any], new: dict[str, Any]) -> None:
+        """If the previous file declares the bucket, its return removes the settings that were absent, without any copy."""
+        place, previous = f"buckets.{name}", self._plan.previous
+        for key in old.keys() & self._plan.declared[place] - previous.get(place, set()) - _KEPT:
+            if old[key] or name not in previous.get("buckets", ()):
+                values = _as_json(key, old[key]), _as_json(key, new[key])
+                self._takeovers.add(f"{place}.{key}", *values)
 
     async def _note_lost_principals(self) -> None:
         """As in AWS, a bucket policy does not apply to a later user of the same name. Only a declared one is bound again."""
@@ -79,15 +107,20 @@ class BucketPlanner:
                     "Neither its Allow nor its Deny applies to a new user of that name, until you declare it or save it again."
                 )
 
-    async def _compare(self, name: str, declared: schema.Bucket) -> None:
+    async def _compare(
+        self, name: str, declared: schema.Bucket | None, manual: dict[str, Any]
+    ) -> None:
         stored, blank = await self._find(name), self._blank(name)
-        bucket, new = stored or blank, self._parse(f"buckets.{name}", declared)
+        bucket, new = stored or blank, self._parse(f"buckets.{name}", declared) if declared else {}
+        given = self._plan.declared.get(f"buckets.{name}", ())
+        new |= {key: value for key, value in manual.items() if key not in given}
         if new.get("policy") and await self._is_exported_form(bucket, new["policy"]):
             del new["policy"]
         old = {key: await read_setting(self._store, stored, key) for key in new} if stored else {}
-        if self._plan.may_be_truncated:
-            for key in self._keep_safeguards(name, old):
-                del old[key], new[key]
+        if declared:
+            self._note_takeovers(name, old, new)
+            review_bucket(self._plan, name, declared, old if stored else None)
+            self._keep_safeguards(name, old, new)
         found = differences(show_settings(old), show_settings(new))
         names = {one.name for one in found}
         changed = {key: value for key, value in new.items() if key in names}
@@ -96,7 +129,6 @@ class BucketPlanner:
             for key, value in changed.items()
             if isinstance(row := SETTINGS[key], Field)
         }
-        review_bucket(self._plan, name, declared, old if stored else None)
         for key, value in changed.items():
             with self._plan.problems.at(f"buckets.{name}.{key}", depends_on_store=bool(stored)):
                 await self._check(bucket, key, old.get(key), value)
@@ -122,8 +154,10 @@ class BucketPlanner:
             )
             self._add_steps(bucket, fields, changed, is_new=not stored)
 
-    def _keep_safeguards(self, name: str, old: dict[str, Any]) -> list[str]:
-        """Return the safeguards that have left the file. They stay owned, so that `apply` removes them."""
+    def _keep_safeguards(self, name: str, old: dict[str, Any], new: dict[str, Any]) -> None:
+        """Take the safeguards that have left the file out of the comparison. They stay owned, so that `apply` removes them."""
+        if not self._plan.may_be_truncated:
+            return
         declared = self._plan.declared[f"buckets.{name}"]
         kept = [
             key
@@ -132,8 +166,8 @@ class BucketPlanner:
         ]
         for key in kept:
             declared.add(key)
+            del old[key], new[key]
             self._plan.keep(f"buckets.{name}.{key}")
-        return kept
 
     async def _is_exported_form(self, bucket: BucketRecord, policy: bytes) -> bool:
         """An export has the IDs of deleted principals, which can stay in a policy but cannot be saved again."""
@@ -184,7 +218,9 @@ class BucketPlanner:
             bucket.public_access_block,
         )
         if is_new and require_supported(policy).is_public and block and block.block_public_policy:
-            is_declared = self._buckets[bucket.name].public_access_block is not None
+            is_declared = "public_access_block" in self._plan.declared.get(
+                f"buckets.{bucket.name}", ()
+            )
             error = ValueError if is_declared else Conflict
             raise error("it is public, but public_access_block has BlockPublicPolicy")
         try:
@@ -294,6 +330,16 @@ class BucketPlanner:
         if (bucket := await self._store.registry.find(name)) is None:
             raise NoSuchBucket(bucket_name=name)
         return bucket
+
+
+def _as_json(key: str, value: Any) -> bytes:
+    return json.dumps(show_settings({key: value}).get(key), sort_keys=True).encode()
+
+
+def _from_json(key: str, text: bytes) -> Any:
+    if (shown := json.loads(text)) is None:
+        return None
+    return SETTINGS[key].parse(getattr(msgspec.convert({key: shown}, schema.Bucket), key))
 
 
 def _is_safeguard(bucket: str, key: str, value: Any) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -46,6 +46,7 @@ from objstore.setup.records import DENY_ALL, SECTIONS, Records
 from objstore.setup.returns import Returns
 from objstore.setup.set_aside import SetAside
 from objstore.setup.store import Store
+from objstore.setup.takeovers import Takeovers
 from objstore.setup.values import compact, parse_limit
 
 _KEY_HOLDERS: Final = (Kind.USER, Kind.SERVICE_ACCOUNT)
@@ -82,11 +83,14 @@ class IdentityPlanner:
         self._grantable: set[KeyPair] = set()
         """The key pairs that were not revoked: those that are active, were set aside while active, or are new."""
         self._is_known_file = False
+        self._handed_back: set[tuple[Kind, str]] = set()
         self.after = Records(store, dict(before.items))
 
-    async def plan(self) -> None:
+    async def plan(self, takeovers: Takeovers) -> None:
         plan, before, after = self._plan, self._before, self.after
         plan.declared |= {SECTIONS[kind]: set(names) for kind, names in self._wanted.items()}
+        self._note_takeovers(takeovers)
+        self._handed_back = set(self._hand_back(takeovers))
         entities = list(reconcile(self._wanted, self._owned, _KEY_HOLDERS))
         for kind, name, is_wanted in entities:
             plan.stored_keys |= self._pairs(old := before.find(kind, name))
@@ -102,10 +106,37 @@ class IdentityPlanner:
             after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
             entities.append((Kind.SERVICE_ACCOUNT, account.name, True))
         names = Records(self._store, before.items | after.items)
+        entities += ((kind, name, True) for kind, name in sorted(self._handed_back, key=str))
         for kind, name, _ in entities:
             self._compare(kind, name, names)
             await asyncio.sleep(0)
         returns.plan_copies(plan, Records(self._store, before.items | self._returning), after)
+
+    def _note_takeovers(self, takeovers: Takeovers) -> None:
+        for kind, section in SECTIONS.items():
+            for name in self._wanted[kind].keys() - self._plan.owned.get(section, set()):
+                if record := self._before.find(kind, name):
+                    takeovers.add(f"{section}.{name}", CODECS[kind].encode(record))
+
+    def _hand_back(self, takeovers: Takeovers) -> Iterator[tuple[Kind, str]]:
+        """Give the records that the previous file has taken over their manual form. Keys that were revoked since stay so."""
+        for kind, section in SECTIONS.items():
+            owned = self._plan.owned.get(section, set())
+            for name in sorted(owned - self._wanted[kind].keys()):
+                takeover = takeovers.ending.get(f"{section}.{name}")
+                if not (takeover and (present := self._before.find(kind, name))):
+                    continue
+                record = CODECS[kind].decode(takeover.manual)
+                if kind in _KEY_HOLDERS:
+                    pairs = self._pairs(record)
+                    keys = tuple(key for key in present.keys if self._pair(key) in pairs)
+                    record = replace(record, keys=keys)
+                if record.created == present.created and (kind is not Kind.SERVICE_ACCOUNT or keys):
+                    self.after.items[kind, name.lower()] = record
+                    self._plan.notes.append(
+                        f"The {kind.value} {name} existed before a file declared it. It stays, with its earlier permissions."
+                    )
+                    yield kind, name
 
     async def _recall(self) -> Returns:
         """Find out what earlier runs have set aside, and which of the declared keys were revoked."""
@@ -123,6 +154,7 @@ class IdentityPlanner:
     def _owned(self, kind: Kind) -> set[str]:
         """A removed user takes all its service accounts with it."""
         owned = self._plan.owned.get(SECTIONS[kind], set())
+        owned = owned - {name for of, name in self._handed_back if of is kind}
         if kind is not Kind.SERVICE_ACCOUNT:
             return owned
         users = (
@@ -200,10 +232,8 @@ class IdentityPlanner:
     def _user(self, old: Entity, user: schema.User) -> Entity:
         keys = self._keys(old.name, old.keys, user)
         lost = {key.access_key for key in old.keys} - {key.access_key for key in keys}
-        is_adopted = self._before.find(Kind.USER, old.name) and old.name not in self._owned(
-            Kind.USER
-        )
-        if lost and is_adopted:
+        is_present = self._before.find(Kind.USER, old.name)
+        if lost and is_present and old.name not in self._plan.owned.get("users", ()):
             raise Conflict(
                 f"the user exists with the key {min(lost)}: name it in access_key or second_key, or remove the key first"
             )
@@ -242,6 +272,10 @@ class IdentityPlanner:
                 )
         if expires and expires.year not in _YEARS:
             raise ValueError("expires must be after 1970 and before 9999")
+        if expires and expires.timestamp() * MS_PER_SECOND <= self._now:
+            self._plan.warnings.append(
+                f"service_accounts.{name}: it expired on {expires:%Y-%m-%d}."
+            )
         return ServiceAccount(
             name,
             old.created if old else self._now,
@@ -288,8 +322,7 @@ class IdentityPlanner:
             return False
         if not key.secret:
             return self._is_known_file
-        pair = key.access_key, self._directory.unsealed(key) or ""
-        return is_active and pair not in self._grantable
+        return is_active and self._pair(key) not in self._grantable
 
     def _withhold(self, access_key: str) -> None:
         self._plan.withheld.append(access_key)
@@ -305,9 +338,10 @@ class IdentityPlanner:
 
     def _pairs(self, record: object) -> dict[KeyPair, bool]:
         keys = record.keys if isinstance(record, Entity | ServiceAccount) else ()
-        return {
-            (key.access_key, self._directory.unsealed(key) or ""): key.is_active for key in keys
-        }
+        return {self._pair(key): key.is_active for key in keys}
+
+    def _pair(self, key: AccessKey) -> KeyPair:
+        return key.access_key, self._directory.unsealed(key) or ""
 
     def _compare(self, kind: Kind, name: str, names: Records) -> None:
         old, new = self._before.find(kind, name), self.after.find(kind, name)

@@ -22,7 +22,7 @@ KeyPair: TypeAlias = tuple[str, str]
 
 
 class Stage(IntEnum):
-    """The order of writes."""
+    """The order of writes. The first and the last stage change the copies from which a later run can restore something."""
 
     SET_ASIDE = auto()
     REVOKE = auto()
@@ -32,6 +32,7 @@ class Stage(IntEnum):
     GRANT = auto()
     FINISH = auto()
     """Removals of settings, and settings that depend on other buckets."""
+    DISCARD = auto()
 
 
 class Step(NamedTuple):

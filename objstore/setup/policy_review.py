@@ -28,7 +28,7 @@ async def review_policies(store: Store, file: SetupFile, plan: Plan) -> None:
             warnings = [*ineffective_grants(statement)]
             warnings += [
                 f"the bucket {name} is not declared, and was not found"
-                for name in _granted_buckets(statement)
+                for name in _named_buckets(statement)
                 if name not in file.buckets and not await store.registry.find(name)
             ]
             with plan.problems.at(place):
@@ -64,11 +64,11 @@ def _is_valid(document: object, bucket: str) -> bool:
     return True
 
 
-def _granted_buckets(statement: Mapping[str, Any]) -> list[str]:
-    """Return the buckets that an Allow names in full, unless it lets its holder create them."""
+def _named_buckets(statement: Mapping[str, Any]) -> list[str]:
+    """Return the buckets that a statement names in full, unless it lets its holder create them."""
     actions = listed(statement.get("Action", "*"))
     may_create = any("s3:createbucket" in actions_matching(action) for action in actions)
-    if statement["Effect"] != "Allow" or may_create:
+    if statement["Effect"] == "Allow" and may_create:
         return []
     arns = (one for one in listed(statement.get("Resource", [])) if one.startswith(BUCKET_ARN))
     names = {arn.removeprefix(BUCKET_ARN).partition("/")[0] for arn in arns}

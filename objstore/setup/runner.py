@@ -19,6 +19,7 @@ from objstore.setup.problems import cause_of
 from objstore.setup.records import Records
 from objstore.setup.set_aside import SetAside
 from objstore.setup.store import Store
+from objstore.setup.takeovers import Takeovers
 
 _OLDER_NODE: Final = "a node runs an older release; `objstore-node cluster status` shows which"
 
@@ -85,9 +86,7 @@ class SetupRunner:
                 return True
             raise OutdatedSetup("it has a secret that was replaced")
         if setup.file.serial < last.serial:
-            raise OutdatedSetup(
-                f"its serial is {setup.file.serial or 'missing'}, and the applied file has {last.serial}"
-            )
+            raise OutdatedSetup(_serials(setup, last.serial))
         if not await ledger.is_new_to_node(self._node, setup):
             raise OutdatedSetup("another file has replaced it, and this node's copy is unchanged")
         return True
@@ -109,9 +108,15 @@ class SetupRunner:
             plan.may_be_truncated = not await self.ledger.has_had(setup.file)
         before = await Records.read(self.store)
         set_aside = await SetAside.read(self.store)
+        takeovers = Takeovers(self.store, plan, last.file_digest)
+        await takeovers.read(self.ledger.digest(setup.file))
         identities = IdentityPlanner(self.store, setup, plan, before, set_aside, self.ledger)
-        await identities.plan()
-        await BucketPlanner(self.store, setup.file.buckets, plan, identities.after).plan()
+        await identities.plan(takeovers)
+        await BucketPlanner(
+            self.store, setup.file.buckets, plan, identities.after, takeovers
+        ).plan()
+        if setup.file.serial < plan.serial:
+            plan.warnings.append(f"the file may be outdated: {_serials(setup, plan.serial)}.")
         await review_policies(self.store, setup.file, plan)
         return plan
 
@@ -148,6 +153,10 @@ class SetupRunner:
                 raise
         await self._lock.renew()
         await ledger.save(run(plan.declared, is_complete=True))
+
+
+def _serials(setup: Setup, applied: int) -> str:
+    return f"its serial is {setup.file.serial or 'missing'}, and the applied file has {applied}"
 
 
 def _feature_of(setup: Setup, plan: Plan) -> Feature:

@@ -76,4 +76,4 @@ class SetAside:
     def discard(self, section: Section, name: str) -> Step:
         """The step follows every grant, for the same reason."""
         write = partial(self._control.delete, _item_key(self._store, section, name))
-        return Step(Stage.FINISH, f"the copy of {name}", write)
+        return Step(Stage.DISCARD, f"the copy of {name}", write)

@@ -164,6 +164,46 @@ def test_a_command_that_removes_a_user_also_removes_its_copy(start):
     assert start(BOTH).keys == "amy1"
 
 
+EXPIRY = {"Rules": [{"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+WRONG_SETTINGS = {"policy": "public", "lifecycle": EXPIRY, "quota": {"objects": 1}}
+
+
+async def exported(web):
+    return (await api(web, "GET setup"))["file"]
+
+
+@pytest.mark.parametrize("bucket", ["box", "by.hand"])
+def test_the_right_file_restores_what_a_wrong_one_has_taken_over(start, bucket):
+    async def by_hand(web):
+        await web.ask("PUT", f"/{bucket}")
+        denial = policy(allow(f"{bucket}/*", Effect="Deny", Action="s3:PutObject", Principal="*"))
+        await web.ask("PUT", f"/{bucket}", [("policy", "")], body=json.dumps(denial).encode())
+        await create_bob_again(web)
+        await Admin(web).attach("readwrite", user="bob")
+        await Admin(web).service_account("manual", targetUser="bob")
+        return await exported(web)
+
+    state = start(AMY, by_hand).result
+    second = {"access_key": "extra", "secret_key": {"env": "secret-1"}}
+    for _ in range(2):
+        wrong = {"bob": user(second_key=second, policies=["consoleAdmin"])}
+        assert start(wrong, exported, buckets={bucket: WRONG_SETTINGS}).result != state
+        started = start(AMY, exported)
+        assert is_clean(started, "amy1 bob1 manual")
+        assert started.result == state
+
+
+def test_the_right_file_keeps_a_later_manual_change(start):
+    start(AMY, lambda web: web.ask("PUT", "/other"))
+    denial = policy(allow("other/*", Effect="Deny", Action="s3:PutObject", Principal="*"))
+    start(
+        AMY,
+        lambda web: web.ask("PUT", "/other", [("policy", "")], body=json.dumps(denial).encode()),
+        buckets={"other": WRONG_SETTINGS},
+    )
+    assert start(AMY, exported).result["buckets"]["other"] == {"policy": denial}
+
+
 ENCRYPTED = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
 NO_DELETION = policy(allow(Effect="Deny", Action="s3:DeleteObject", Principal="*"))
 JOB = {"user": ":root", "secret_key": {"env": "secret-1"}}
