@@ -103,11 +103,16 @@ class Connection(asyncio.Protocol):
 class Client:
     """Sends the requests of one actor to one node."""
 
-    def __init__(self, actor: str, s3: Connection, console: Connection) -> None:
+    def __init__(
+        self, actor: str, s3: Connection, console: Connection, secret: str = SECRET
+    ) -> None:
         self.actor = actor
         self._s3, self._console = s3, console
-        self._signer = RawClient(HOST, s3.port, actor, SECRET)
+        self._signer = RawClient(HOST, s3.port, actor, secret)
         self._cookie = ""
+
+    def with_key(self, access_key: str, secret: str) -> Client:
+        return Client(access_key, self._s3, self._console, secret)
 
     def s3(
         self,

@@ -11,6 +11,7 @@ from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
 from tests.model.rules.compression import Compression
+from tests.model.rules.console import Console
 from tests.model.rules.damage import Damage
 from tests.model.rules.encryption import Encryption
 from tests.model.rules.healing import Healing, has_choice_of_code
@@ -96,6 +97,12 @@ def test_setup_files(campaign):
     run(campaign, [SetupFiles, *REQUESTS], scaled(12, 50))
     unused = campaign.unused_rules([SetupFiles])
     assert not unused & {"apply_edited_export", "start_with_truncated_file"}
+
+
+@pytest.mark.parametrize("variant", ["one", extended("one-serve"), extended("cluster")])
+def test_console_statements(campaign):
+    run(campaign, [Console, *REQUESTS], scaled(12, 50))
+    assert not campaign.unused_rules([Console]) & {"show_space", "use_key_of_one_bucket"}
 
 
 @pytest.mark.parametrize("variant", ["one", "one-serve"])
