@@ -267,7 +267,7 @@ class Sessions:
 
     def _describe_anonymous(self, request: Request) -> dict[str, Any]:
         server = self._server(request.scope)
-        shown = {name: server[name] for name in ("version", "is_tls", "is_dev")}
+        shown = {name: server[name] for name in ("version", "is_tls", "is_dev", "has_dev_keys")}
         return {"signed_in": False, "server": shown, **self._methods()}
 
     def _describe(self, signed_in: SignedIn) -> dict[str, Any]:

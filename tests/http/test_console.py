@@ -66,7 +66,7 @@ def test_nobody_is_told_nothing(run):
         nobody = Browser(web)
         told = json.loads((await nobody.ask("GET", "/session")).body)
         assert told["signed_in"] is False
-        assert set(told["server"]) == {"version", "is_tls", "is_dev"}
+        assert set(told["server"]) == {"version", "is_tls", "is_dev", "has_dev_keys"}
         for path in ("/s3/", "/s3/box", "/s3/box/key"):
             answer = await nobody.ask("GET", path)
             assert (answer.status, json.loads(answer.body)["code"]) == (401, "SessionEnded")

@@ -88,6 +88,7 @@ export function Page() {
   const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
   const sources = [cluster, health, nodes, activity, scrub, metrics, buckets, warnings];
   const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
+  const server = useSession()?.server;
   const jobs = activity.data?.jobs ?? [];
   const space = capacity.data?.breakdown;
   const isHealing = repairsOf(jobs).length > 0;
@@ -120,7 +121,7 @@ export function Page() {
           ]
         : tile("overview.own", buckets, (data) => h(Stored, totalsOf(data))),
     ),
-    useSession()?.server.is_dev && h("p", { class: "note warn" }, t("attention.dev")),
+    server?.is_dev && h("p", { class: "note warn" }, t(server.has_dev_keys ? "attention.dev" : "attention.dev.own-keys")),
     h(Healing, { jobs }),
     (!isHealing || alerts.length > 0 || sources.some(({ error }) => error)) && h(Attention, { alerts, sources, refresh }),
     space && h(Space, { contents: space.contents, space }),

@@ -32,7 +32,7 @@ export function SignIn() {
       h("h1", null, h(Mark, null), "objstore"),
       h("p", { class: "quiet" }, t(hasLdap ? "sign-in.ldap" : "sign-in.about")),
       isOpen && h("p", { class: "note warn" }, t("sign-in.open")),
-      server?.is_dev && h("p", { class: "note" }, t("sign-in.dev")),
+      server?.has_dev_keys && h("p", { class: "note" }, t("sign-in.dev")),
       problem && h("p", { class: "note bad", role: "alert" }, explain(new RequestError(problem, ""))),
       h(Form, null),
       issuers.length > 0 && h(Issuers, { issuers }),

@@ -40,6 +40,6 @@ export function Failure({ error, retry, at }) {
       h("p", null, explain(error), at && ` ${t("as-of", { time: formatTime(at) })}`),
       code && h("p", { class: "quiet" }, [code, requestId].filter(Boolean).join(" · ")),
     ),
-    h(Button, { icon: "retry", onClick: retry }, t("retry")),
+    code !== "AccessDenied" && h(Button, { icon: "retry", onClick: retry }, t("retry")),
   );
 }

@@ -19,6 +19,7 @@ import { createStore, useStore } from "./store.js";
  * @property {string} version
  * @property {boolean} is_tls
  * @property {boolean} is_dev
+ * @property {boolean} has_dev_keys
  * @property {string} [region]
  * @property {string} [s3_url]
  * @property {string[]} [website_domains]
