@@ -14,9 +14,8 @@ class Console(Machine):
     def show_space(self):
         listing = self.root.admin("GET", "buckets", prefix=self.bucket.name, with_contents="true")
         (shown,) = (one for one in listing.json()["buckets"] if one["name"] == self.bucket.name)
-        versions = [one for history in self.bucket.histories.values() for one in history]
         current = sum(len(one.body) for one in self.bucket.visible())
-        expected = current, sum(len(one.body or b"") for one in versions) - current
+        expected = current, sum(len(one.body or b"") for one in self._versions()) - current
         found = shown["contents"]["current_bytes"], shown["contents"]["noncurrent_bytes"]
         finding = f"the current and noncurrent bytes are {found}, in the model {expected}"
         require(found == expected, READ_BACK, finding)
@@ -36,8 +35,9 @@ class Console(Machine):
 
         require(is_listed(), READ_BACK, "a new key is not listed")
         responses = [client.admin("POST", "service-accounts")]
-        for version in (one for history in self.bucket.histories.values() for one in history):
-            responses.append(client.s3("DELETE", f"/{name}/{version.key}", versionId=version.id))
+        responses += [
+            client.s3("DELETE", f"/{name}/{one.key}", versionId=one.id) for one in self._versions()
+        ]
         for response in responses:
             require(response.status == 403, SAME_RULES, f"the key of one bucket gets {response}")
         self.root.s3("DELETE", "/_/api/v1/service-accounts", access_key=key)
@@ -45,3 +45,6 @@ class Console(Machine):
         response = client.s3("GET", f"/{name}")
         is_unknown = response.element("Code") == "InvalidAccessKeyId"
         require(is_unknown, SAME_RULES, f"a deleted key gets {response}")
+
+    def _versions(self):
+        return [one for history in self.bucket.histories.values() for one in history]
