@@ -585,3 +585,17 @@ def test_minio_syntax_is_saved_as_aws_syntax(story):
         assert await root("add-canned-policy", written, name="keys") is None
         saved = await root("info-canned-policy", name="keys")
         assert saved == {"Id": "keys", **policy(first, allow("kms:*", Resource=["*"]))}
+
+
+def test_revoking_sessions_without_ldap_says_what_is_wrong(story):
+    @story
+    async def _(root):
+        await root.service_account("job")
+        for name, advice in {
+            "nobody": "does not exist",
+            "job": "deactivate",
+            "": "its own",
+        }.items():
+            query = {"user": name, "fullRevoke": "true"}.items()
+            answer = await root.web.ask("POST", "/minio/admin/v3/revoke-tokens/builtin", query)
+            assert (answer.status, advice in json.loads(answer.body)["Message"]) == (404, True)

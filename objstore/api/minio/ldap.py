@@ -95,8 +95,21 @@ async def _revoke(request: AdminRequest) -> None:
     if request.optional("fullRevoke") != "true":
         raise AdminError(501, "NotImplemented", "Sessions can only be revoked together: use --all.")
     if user is None:
-        raise AdminError(404, "XMinioAdminNoSuchUser", f"No LDAP user {name!r} has signed in.")
+        raise AdminError(404, "XMinioAdminNoSuchUser", _no_sessions(name, has_ldap=ldap.is_enabled))
     await ldap.users.end_sessions(user.dn)
+
+
+def _no_sessions(name: str, *, has_ldap: bool) -> str:
+    if not name:
+        problem = "Only an LDAP user can revoke its own sessions"
+    elif has_ldap:
+        problem = f"No LDAP user {name!r} has signed in"
+    else:
+        problem = f"The sessions of {name!r} cannot be revoked by name, which works only with LDAP"
+    return (
+        f"{problem}. To end the sessions of an access key, deactivate or replace it. "
+        "To end those of an OIDC user, deny its `sub` claim in its policies."
+    )
 
 
 async def _revoke_any(request: AdminRequest) -> None:
@@ -108,6 +121,8 @@ async def _revoke_any(request: AdminRequest) -> None:
     if name and await request.find(Kind.USER, name):
         message = f"{name} is a local user: deactivate its key to end its sessions. For the LDAP user, give the DN."
         raise AdminError(501, "NotImplemented", message)
+    if name and not (request.backend.ldap.is_enabled or request.directory.is_key_taken(name)):
+        raise AdminError(404, "XMinioAdminNoSuchUser", f"The user {name!r} does not exist.")
     await _revoke(request)
 
 
