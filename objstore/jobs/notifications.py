@@ -9,7 +9,7 @@ from msgspec.structs import astuple, replace
 from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer, ChangeHandler
 from objstore.metadata.catalog import Catalog
 from objstore.model.changes import Cause, Change
-from objstore.model.targets import Target
+from objstore.model.targets import DISABLED_SUFFIX, Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import SenderPool
 from objstore.outbound.senders.sender import Message
@@ -46,6 +46,9 @@ class NotificationConsumer(ChangeConsumer, ChangeHandler):
         target = await self._targets.find(name)
         if target is None:
             await self._senders.drop(name)
+            if await self._targets.find(name + DISABLED_SUFFIX):
+                cause = f"the target {name} is disabled; set enable=on with `mc admin config set`, or remove its rules"
+                raise OutboundError(cause, retryable=True)
         if target is None or not target.takes_events or not serves(target, batch.bucket):
             cause = f"the bucket has no target {name}; add it again, or remove its rules"
             raise OutboundError(cause, retryable=True)

@@ -14,8 +14,19 @@ import msgspec
 
 from objstore.model.errors import InvalidArgument
 
-__all__ = ["KINDS", "Option", "Target", "TargetKind", "check_target", "mc_prefix", "target_name"]
+__all__ = [
+    "DISABLED_SUFFIX",
+    "KINDS",
+    "Option",
+    "Target",
+    "TargetKind",
+    "check_target",
+    "mc_prefix",
+    "target_name",
+]
 
+DISABLED_SUFFIX: Final = ".disabled"
+"""Ends the name of a target with `enable=off` in `mc admin config`, so that no rule refers to it."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,79}")
 _HOST: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9_][A-Za-z0-9_.-]*)(?::(\d{1,5}))?")
 _ACCOUNT: Final = "000000000000"

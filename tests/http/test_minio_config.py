@@ -7,8 +7,13 @@ import json
 import pytest
 
 from objstore.api.minio import app, encryption
+from objstore.api.minio.config_line import ConfigLine
+from objstore.api.minio.config_targets import changed_target, shown_line
+from objstore.model.errors import InvalidArgument
+from objstore.model.targets import Target
 from objstore.testing.events import EventReceiver
 from objstore.testing.ports import free_port
+from tests.http.test_notifications import CREATED, configure, failure, rule
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key
 
 ARN = "arn:minio:sqs::one:webhook"
@@ -43,7 +48,7 @@ def test_a_target_is_changed_disabled_and_removed(story):
         line = f"notify_webhook:one endpoint={url}?key=hidden auth_token=Basic aGlkZGVu=="
         assert await root("set-config-kv", line) is None
         shown = await root("get-config-kv", key="notify_webhook")
-        assert shown.decode() == f"notify_webhook:one enable=on endpoint={url} \n"
+        assert shown.decode() == f"notify_webhook:one enable=on endpoint={url}?REDACTED \n"
 
         assert await root("set-config-kv", "notify_webhook:one enable=off") is None
         assert (await root("info"))["sqsARN"] == []
@@ -58,6 +63,58 @@ def test_a_target_is_changed_disabled_and_removed(story):
         assert await targets(root) == {}
         assert await root("del-config-kv", "notify_webhook:one") == "XMinioConfigError"
         assert await root("get-config-kv", key="notify_webhook:one") == "XMinioConfigError"
+
+
+def changed(old, text):
+    line = ConfigLine.parse(text)
+    return changed_target(line, old, line.pairs())
+
+
+@pytest.mark.parametrize(
+    ("kind", "url", "options"),
+    [
+        ("webhook", "http://ann:hidden@app/e?a=hidden&c=d", {"auth_token": "hidden"}),
+        ("amqp", "amqp://ann:hidden@broker/vhost?heartbeat=5", {"exchange": "a b=c"}),
+        ("nats", "tls://hidden@broker", {"subject": "s", "token": "hidden"}),
+        ("redis", "rediss://:hidden@cache/2", {"key": "k"}),
+        ("mqtt", "mqtt://ann:hidden@broker", {"topic": "t", "password": "hidden"}),
+        ("kafka", "kafkas://a,b", {"topic": "t", "username": "ann", "password": "hidden"}),
+    ],
+)
+def test_setting_the_shown_line_changes_nothing(kind, url, options):
+    old = Target(f"{kind}-one", kind, url, options)
+    shown = shown_line(old)
+    assert "hidden" not in shown
+    assert changed(old, shown) == old
+    assert changed(old, f"{shown.strip()} queue_limit=5").url == url
+
+
+def test_a_redacted_value_stays_with_its_target_and_host():
+    old, start = (
+        Target("webhook-one", "webhook", "http://a:b@app/e?c=d"),
+        "notify_webhook:one endpoint=http://",
+    )
+    assert changed(old, f"{start}REDACTED@app/new?REDACTED").url == "http://a:b@app/new?c=d"
+    assert changed(old, f"{start}app/e").url == "http://app/e"
+    for stored, rest in (
+        (old, "other/e?REDACTED"),
+        (old, "app/e?REDACTED&x=1"),
+        (None, "REDACTED@app"),
+    ):
+        with pytest.raises(InvalidArgument, match="Give the real value"):
+            changed(stored, start + rest)
+
+
+def test_a_disabled_target_is_reported_until_a_line_enables_it(story):
+    @story
+    async def _(root, url):
+        await root("set-config-kv", f"notify_webhook:one endpoint={url}")
+        await configure(root.web, rule(CREATED, arn=ARN))
+        await root("set-config-kv", "notify_webhook:one enable=off")
+        await root.web.ask("PUT", "/box/k")
+        await failure(root.web, "the target webhook-one is disabled")
+        await root("set-config-kv", f"notify_webhook:one endpoint={url}")
+        assert (await root("info"))["sqsARN"] == [ARN]
 
 
 def test_a_change_keeps_the_options_that_minio_lacks(story):

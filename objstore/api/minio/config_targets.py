@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Final
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -15,13 +16,14 @@ from objstore.api.minio.request import AdminError, AdminRequest
 from objstore.config.minio.notify import NOTIFY_KINDS, TargetSettings, settings_of, translate
 from objstore.iam.errors import ValidationError
 from objstore.model.errors import InvalidArgument
-from objstore.model.targets import KINDS, Target
+from objstore.model.targets import DISABLED_SUFFIX, KINDS, Target
 from objstore.service.target_checks import target_problem
 
-__all__ = ["change", "changed_target", "listed_arn", "reset", "show"]
+__all__ = ["change", "changed_target", "listed_arn", "reset", "show", "shown_line"]
 
 _MANAGE: Final = "objstore:ManageTargets"
-_DISABLED: Final = ".disabled"
+_REDACTED: Final = "REDACTED"
+"""Stands for the credentials and the query of a URL."""
 _COMMON_KEYS: Final = ("enable", "queue_dir", "queue_limit")
 _CONNECT_S: Final = 5.0
 
@@ -31,18 +33,20 @@ def listed_arn(target: Target, region: str) -> str | None:
     kind, _, target_id = target.name.partition("-")
     if kind != target.kind or target.options.get("format") != "minio":
         return target.arn(region)
-    return None if target_id.endswith(_DISABLED) else f"arn:minio:sqs::{target_id}:{kind}"
+    return None if target_id.endswith(DISABLED_SUFFIX) else f"arn:minio:sqs::{target_id}:{kind}"
 
 
 def changed_target(line: ConfigLine, old: Target | None, given: Mapping[str, str]) -> Target:
     """Return a target after a change of some settings. Options that MinIO lacks stay. Raises `InvalidArgument`."""
     kind = _kind(line)
     _check_keys(kind, given)
+    if old and given.items() <= (_shown_settings(old) | {"enable": given.get("enable")}).items():
+        return replace(old, name=old.name.removesuffix(DISABLED_SUFFIX))
     values = {**(settings_of(old) if old else {}), **given}
     settings = TargetSettings(
         lambda key: values.get(key, ""), lambda key: f"{line.subsystem} {key}"
     )
-    new = translate(kind, line.target_id, settings)
+    new = _unredacted(translate(kind, line.target_id, settings), old)
     if old is None:
         return new
     keys = {option: key for key, option in NOTIFY_KINDS[kind].options.items()}
@@ -54,6 +58,46 @@ def changed_target(line: ConfigLine, old: Target | None, given: Mapping[str, str
     if kind == "redis" and old.url.startswith("rediss:"):  # MinIO has no setting for TLS.
         new = replace(new, url=new.url.replace("redis:", "rediss:", 1))
     return replace(new, options=options)
+
+
+def _secret_parts(url: str) -> tuple[str, str]:
+    """Return the credentials and the query of a URL."""
+    parts = urlsplit(url)
+    return parts.netloc.rpartition("@")[0], parts.query
+
+
+def _with_secret_parts(target: Target, credentials: str, query: str) -> Target:
+    url = target.address.replace("://", f"://{credentials}@", 1) if credentials else target.address
+    return replace(target, url=f"{url}?{query}" if query else url)
+
+
+def _unredacted(new: Target, old: Target | None) -> Target:
+    """Put the stored parts of the URL back where `show` has redacted them."""
+    given = _secret_parts(new.url)
+    if not any(_REDACTED in part for part in given):
+        return new
+    stored = _secret_parts(old.url) if old and old.hosts == new.hosts else ("", "")
+    parts = []
+    for part, kept in zip(given, stored, strict=True):
+        if _REDACTED in part and not (kept and part in {_REDACTED, kept}):
+            raise InvalidArgument(
+                f"{_REDACTED} only stands for the whole stored credentials or query of the same target and host. "
+                "Give the real value."
+            )
+        parts.append(kept if part == _REDACTED else part)
+    return _with_secret_parts(new, *parts)
+
+
+def _shown_settings(target: Target) -> dict[str, str]:
+    redacted = _with_secret_parts(
+        target, *(part and _REDACTED for part in _secret_parts(target.url))
+    )
+    options, secrets = NOTIFY_KINDS[target.kind].options, _secrets(target.kind)
+    return {
+        key: value
+        for key, value in settings_of(redacted).items()
+        if options.get(key) not in secrets
+    }
 
 
 def _check_keys(kind: str, given: Mapping[str, str]) -> None:
@@ -80,15 +124,15 @@ def _kind(line: ConfigLine) -> str:
 
 
 def _name(line: ConfigLine) -> str:
-    if line.target_id.endswith(_DISABLED):
-        raise ValidationError(f"An ID must not end in {_DISABLED}.")
+    if line.target_id.endswith(DISABLED_SUFFIX):
+        raise ValidationError(f"An ID must not end in {DISABLED_SUFFIX}.")
     return f"{_kind(line)}-{line.target_id or '_'}"
 
 
 async def _stored(request: AdminRequest, line: ConfigLine) -> Target | None:
     """Return the line's target, enabled or not."""
     targets, name = request.backend.targets, _name(line)
-    target = await targets.find(name) or await targets.find(name + _DISABLED)
+    target = await targets.find(name) or await targets.find(name + DISABLED_SUFFIX)
     if target is not None and target.kind != _kind(line):
         raise _error(
             f"The name {target.name} belongs to a {target.kind} target. Choose another ID."
@@ -122,17 +166,15 @@ async def show(request: AdminRequest, line: ConfigLine) -> str:
     else:
         raise _missing(line)
     nothing = f"{line.subsystem} enable=off {NOTIFY_KINDS[kind].address}= \n"
-    return "".join(map(_shown, found)) or nothing
+    return "".join(map(shown_line, found)) or nothing
 
 
-def _shown(target: Target) -> str:
-    target_id = target.name.partition("-")[2].removesuffix(_DISABLED)
-    values = {"enable": "off" if target.name.endswith(_DISABLED) else "on"}
-    values |= settings_of(replace(target, url=target.address))
+def shown_line(target: Target) -> str:
+    target_id = target.name.partition("-")[2].removesuffix(DISABLED_SUFFIX)
+    values = {"enable": "off" if target.name.endswith(DISABLED_SUFFIX) else "on"}
+    values |= _shown_settings(target)
     pairs = (
-        f'{key}="{value}"' if " " in value else f"{key}={value}"
-        for key, value in values.items()
-        if NOTIFY_KINDS[target.kind].options.get(key) not in _secrets(target.kind)
+        f'{key}="{value}"' if " " in value else f"{key}={value}" for key, value in values.items()
     )
     return f"notify_{target.kind}{'' if target_id == '_' else f':{target_id}'} {' '.join(pairs)} \n"
 
@@ -150,12 +192,12 @@ async def reset(request: AdminRequest, line: ConfigLine) -> None:
         if line.target_id:
             raise _missing(line)
     elif keys := line.keys():
-        enable = "off" if old.name.endswith(_DISABLED) else "on"
+        enable = "off" if old.name.endswith(DISABLED_SUFFIX) else "on"
         await _save(request, line, {"enable": enable} | dict.fromkeys(keys, ""))
     elif old.source == "environment":
         raise _from_variables(old)
     else:
-        await request.backend.targets.remove(_name(line) + _DISABLED)
+        await request.backend.targets.remove(_name(line) + DISABLED_SUFFIX)
         await request.backend.targets.remove(_name(line))
 
 
@@ -175,7 +217,7 @@ async def _save(request: AdminRequest, line: ConfigLine, given: Mapping[str, str
         raise _from_variables(old)
     if is_enabled and new != old:
         await _require_connection(request, new)
-    disabled = new.name + _DISABLED
+    disabled = new.name + DISABLED_SUFFIX
     await targets.put(new if is_enabled else replace(new, name=disabled))
     await targets.remove(disabled if is_enabled else new.name)
 
