@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory
+from objstore.iam.issuer_keys import IdpCommunicationError
 from objstore.iam.ldap_view import groups_note
-from objstore.iam.token_mismatch import TokenMismatch
+from objstore.iam.token_mismatch import TokenMismatch, unknown_claims_note
 from objstore.iam.web_identity import ExpiredIdentityToken, InvalidIdentityToken
 from objstore.model.errors import AccessDenied, InvalidAccessKeyId, NoSuchKey, SignatureDoesNotMatch
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -106,12 +107,15 @@ class DenialLog:
             if isinstance(error, InvalidAccessKeyId | SignatureDoesNotMatch):
                 kind = (_UNAUTHENTICATED, operation, "", self._key_reason(error))
                 self._count(kind, None, "", request_id)
-            elif isinstance(error, InvalidIdentityToken | ExpiredIdentityToken):
+            elif isinstance(
+                error, InvalidIdentityToken | ExpiredIdentityToken | IdpCommunicationError
+            ):
                 self._count((_UNAUTHENTICATED, operation, "", error.message), None, "", request_id)
             return None
         name, owner = ("", None) if bucket is None else (bucket.name, bucket.owner)
         user = caller.facts.get("aws:principalarn", ("anonymous",))[0]
-        kind = (user, action, name, self._reason(caller, bucket, decision) + _proxy_note(cause))
+        notes = _proxy_note(cause) + unknown_claims_note(caller, action.lower(), decision)
+        kind = (user, action, name, self._reason(caller, bucket, decision) + notes)
         return _unless_told(self._count(kind, owner, resource, request_id))
 
     async def list_refused_requests(self, call: IamCall) -> Answer:

@@ -96,10 +96,7 @@ class OidcKeys:
         if session is None or call.caller.session is not None:
             raise Denied("Sign in with an OIDC token and no session policy to change keys.")
         version = view.secret_version(provider_of(session.role_id)) or ""
-        sign_in = OidcSignIn(session.role_id, session.name, session.claims, session.issued, version)
-        if not view.is_valid(sign_in):
-            raise ValidationError("A policy of this session has been deleted. Sign in again.")
-        return sign_in
+        return OidcSignIn(session.role_id, session.name, session.claims, session.issued, version)
 
     def _expiry(self, call: IamCall, wanted: Instant | None) -> Instant:
         latest = Instant(call.now + int(self._directory.oidc.key_s_max) * MS_PER_SECOND)

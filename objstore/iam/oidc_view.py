@@ -11,7 +11,7 @@ import base64
 import dataclasses
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from objstore.config.oidc import OidcSettings
@@ -124,10 +124,9 @@ class OidcView:
         return None if found is None else self._sealer.derive(f"oidc {found.client_secret}")[:16]
 
     def is_valid(self, sign_in: OidcSignIn) -> bool:
-        """Return whether a key may be used. It ends with any of its policies, which may have had a Deny."""
-        is_complete = len(self.policies(sign_in.role_id)) > sign_in.role_id.count(",")
+        """Return whether a key may be used."""
         return (
-            is_complete
+            bool(self._all_texts(sign_in.role_id))
             and self.secret_version(provider_of(sign_in.role_id)) == sign_in.secret_version
         )
 
@@ -152,13 +151,29 @@ class OidcView:
         return {}
 
     def caller(self, role_id: str, session: str) -> Caller | None:
-        """Return a session of an implicit role, unless its provider or all its policies are gone."""
-        if not (policies := tuple(map(self._compile, self.policies(role_id).values()))):
+        """Return a session of an implicit role, unless its provider or one of its policies is gone."""
+        if not (policies := tuple(map(self._compile, self._all_texts(role_id)))):
             return None
         identity = Identity(f"{OIDC_ROLE}/{session}", "session", OIDC_ACCOUNT, _ACCOUNT_ID)
         return role_caller(
             identity, path="/", role_id=role_id, tags=(), policies=policies, boundary=None
         )
+
+    def missing(self, names: Iterable[str]) -> set[str]:
+        """Return the names that select no managed policy of the account, each also as an import would have renamed it."""
+        selected = {name: self._texts([self._stored_name(name)]) for name in names}
+        absent = (name for name, arns in selected.items() if all(arn in READY_MADE for arn in arns))
+        return {one for name in absent for one in (name, substitute_name(name))}
+
+    def replacements(self, role_id: str) -> list[str]:
+        """Return the ARNs of a role's managed policies that replace built-in ones, which would return in their absence."""
+        own = (arn for arn in self.policies(role_id) if arn not in READY_MADE)
+        return [arn for arn in own if arn.rpartition("/")[2] in _BUILT_IN]
+
+    def _all_texts(self, role_id: str) -> Collection[str]:
+        """Return a role's policy texts, or none if one is missing, because that one may have had a Deny."""
+        texts = self.policies(role_id)
+        return texts.values() if len(texts) > role_id.count(",") else ()
 
     def _stored_name(self, name: str) -> str:
         """An import may have renamed a policy, whose Deny must still apply."""

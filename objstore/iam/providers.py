@@ -22,6 +22,7 @@ from objstore.iam.records import Kind, Provider, provider_arn
 from objstore.iam.tagging import TagActions
 from objstore.iam.users import new_id
 from objstore.model.names import CanonicalId
+from objstore.policy.condition_keys import claim_prefixes
 from objstore.s3.dates import iso_date
 
 __all__ = ["ProviderActions"]
@@ -141,7 +142,7 @@ def _require_own_keys(name: str, others: Sequence[Provider]) -> None:
     for other in others:
         shorter, longer = sorted((name.lower(), other.name.lower()), key=len)
         # Without a path the colon begins a port, which `read_claims` keeps apart.
-        if "/" in shorter and longer.startswith(f"{shorter}:"):
+        if any("/" in prefix and longer.startswith(prefix) for prefix in claim_prefixes(shorter)):
             raise InvalidInput(f"The condition keys of {name} would overlap those of {other.name}.")
 
 

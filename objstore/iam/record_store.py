@@ -139,6 +139,11 @@ class RecordStore:
     async def list_policies(self, account: CanonicalId) -> Sequence[ManagedPolicy]:
         return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
 
+    async def policies_set_aside(self, account: CanonicalId) -> set[str]:
+        """Return the names of the policies that a server's start has removed, and that a setup file can bring back."""
+        items = await self._control.list(set_aside_key(account, Kind.POLICY.value, ""))
+        return {POLICIES.decode(item.value).name for item in items}
+
     async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:
         return [PROVIDERS.decode(item.value) for item in await self._items(account, Kind.PROVIDER)]
 

@@ -1,4 +1,4 @@
-"""Explains to an administrator why a role's trust policy has rejected a verified OIDC token.
+"""Explains to an administrator why a role's trust policy has rejected a verified OIDC token, and which claims a session lacks.
 
 The client only learns that it is denied, because the explanation quotes the trust policy.
 """
@@ -8,11 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from objstore.policy.caller import Caller
 from objstore.policy.conditions import Condition, UnknownClaim
-from objstore.policy.patterns import Lookup
-from objstore.policy.statement import AuthorizationRequest, Policy
+from objstore.policy.decision import Decision
+from objstore.policy.patterns import Lookup, variables_in
+from objstore.policy.statement import AuthorizationRequest, Policy, Statement
 
-__all__ = ["TokenMismatch", "explain_mismatch"]
+__all__ = ["TokenMismatch", "explain_mismatch", "unknown_claims_note"]
 
 _VALUES_SHOWN: Final = 5
 _VALUE_CHARACTERS_MAX: Final = 200
@@ -42,6 +44,35 @@ def explain_mismatch(trust: Policy, request: AuthorizationRequest, provider: str
         "; ".join(findings[:_FINDINGS_SHOWN])
         or f"the trust policy does not allow {request.action} to {provider}"
     )
+
+
+def unknown_claims_note(caller: Caller, action: str, decision: Decision) -> str:
+    """Return the end of a denial's explanation if the Deny, or else an Allow of the caller, needs an unknown claim."""
+    if "aws:federatedprovider" not in caller.facts:
+        return ""
+    statements = (
+        [decision.statement]
+        if decision.statement
+        else [
+            one
+            for policy in (*caller.policies, *(caller.session or ()))
+            for one in policy.on(action)
+            if one.is_allow
+        ]
+    )
+    for key in (key for statement in statements for key in _keys_of(statement)):
+        try:
+            caller.facts.get(key)
+        except UnknownClaim:
+            return f"; {key} is unknown: it is incomplete or ambiguous in the token or too large for a session"
+    return ""
+
+
+def _keys_of(statement: Statement) -> Iterator[str]:
+    yield from (condition.key for condition in statement.conditions)
+    values = (value for condition in statement.conditions for value in condition.values)
+    for text in (*statement.resources.texts, *values):
+        yield from variables_in(text)
 
 
 def _failed(conditions: Sequence[Condition], lookup: Lookup) -> Iterator[Condition]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,7 +23,7 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.ldap_access import LdapAccess
-from objstore.iam.oidc_view import JWT_PROVIDER, provider_id
+from objstore.iam.oidc_view import JWT_PROVIDER, OIDC_ACCOUNT, provider_id
 from objstore.iam.permission import question_of
 from objstore.iam.records import Kind, account_id_of
 from objstore.iam.resources import Resource
@@ -154,20 +154,13 @@ class TokenActions:
         name = session_name_for(
             claims.get("preferred_username") or claims.get("email") or claims["sub"]
         )
-        if not provider.role_policies and provider.claim_name.lower() in incomplete_claims(claims):
-            text = (
-                f"The token marks its claim {provider.claim_name!r} as incomplete, so a policy with a Deny could be missed. "
-                "Configure the provider to send only the groups that are assigned to this application."
-            )
-            raise Denied(text) from TokenMismatch("", claims["sub"], text)
-        names = provider.role_policies or names_in(claims.get(provider.claim_name))
-        role_id = view.role_id(provider, names)
+        role_id = await self._implicit_role(provider, claims)
         if role_id is None or (caller := view.caller(role_id, name)) is None:
-            source = "role" if provider.role_policies else f"token's claim {provider.claim_name!r}"
-            text = f"The {source} must name existing policies. It has {','.join(names)[:200]!r}."
-            raise Denied(text) from TokenMismatch("", claims["sub"], text)
+            raise ConcurrentModification("A policy changed during the sign-in. Try again.")
         audit.note_signed_in(caller)
         session = self._new(call, duration_s(call, "DurationSeconds", _YEAR_S, _YEAR_S))
+        for arn in view.replacements(role_id):
+            session = self._anchored(session, "policy", arn)
         call = replace(call, caller=caller)
         end = session.expires if given.get("DurationSeconds") else claims["exp"] * MS_PER_SECOND
         session = replace(
@@ -184,6 +177,28 @@ class TokenActions:
             "AssumedRoleUser": user,
             f"SubjectFrom{parameter}": claims["sub"],
         }
+
+    async def _implicit_role(self, provider: OidcSettings, claims: dict[str, Any]) -> str | None:
+        """Return the ID of a token's role, or None if its policies have just changed. Raises `Denied`."""
+        view = self._directory.oidc
+        names = provider.role_policies or names_in(claims.get(provider.claim_name))
+        source = "role" if provider.role_policies else f"token's claim {provider.claim_name!r}"
+        role_id, missing = view.role_id(provider, names), view.missing(names)
+        if not provider.role_policies and provider.claim_name.lower() in incomplete_claims(claims):
+            text = (
+                f"The token marks its claim {provider.claim_name!r} as incomplete, so a policy with a Deny could be missed. "
+                "Configure the provider to send only the groups that are assigned to this application."
+            )
+        elif missing and (lost := missing & await self._directory.policies_set_aside(OIDC_ACCOUNT)):
+            text = (
+                f"The {source} names the policy {min(lost)}, which was missing from the setup file at a server's start. "
+                "An administrator must restore it, or make its removal final with `objstore-node apply`."
+            )
+        elif role_id is None:
+            text = f"The {source} must name existing policies. It has {','.join(names)[:200]!r}."
+        else:
+            return role_id if role_id == view.role_id(provider, names) else None
+        raise Denied(text) from TokenMismatch("", claims["sub"], text)
 
     def _is_for_settings(self, arn: str) -> bool:
         """Return whether a provider in the settings serves this RoleArn. In an account with roles, a typo stays an error."""

@@ -31,10 +31,8 @@ _QUOTED_CHARACTERS_MAX: Final = 300
 _CLOCK_SKEW_S: Final = 60
 _PADDING: Final = " \t\r\n\ufeff"
 """SDKs send a token file as it is, with its final newline and byte order mark."""
-_NOT_SIGNED: Final = (
-    "The token is not signed by a key that its identity provider publishes. "
-    "Tokens signed with a shared secret (HS256) are not accepted."
-)
+_NOT_SIGNED: Final = "The token is not signed by a key that its identity provider publishes."
+_SHARED_SECRET: Final = ("HS256", "HS384", "HS512")
 
 
 class InvalidIdentityToken(QueryRefusal):
@@ -110,6 +108,7 @@ class WebIdentities:
             raise InvalidIdentityToken(
                 f"The provider's name, {provider.name}, is a reserved condition key prefix."
             )
+        _require_public_key(token)
         if not await self._keys.has_signed(provider.url, token, now):
             raise InvalidIdentityToken(_NOT_SIGNED)
         standard = _standard_claims(payload)
@@ -137,6 +136,8 @@ class WebIdentities:
         """
         token = token.strip(_PADDING)
         payload = _parse(token)
+        self._require_matching_role(provider, payload)
+        _require_public_key(token)
         if not await self._keys.has_signed(provider.config_url, token, now, is_configured=True):
             raise InvalidIdentityToken(_NOT_SIGNED)
         standard = _standard_claims(payload)
@@ -159,6 +160,20 @@ class WebIdentities:
         if more.get("sub") != standard.sub:
             raise InvalidIdentityToken("WebIdentityAccessToken belongs to another user.")
         return _completed(payload, more)
+
+    def _require_matching_role(self, selected: OidcSettings, payload: dict[str, Any]) -> None:
+        """Blame the RoleArn, and not the signature or the audience, if the token is for another provider in the settings."""
+        audience = payload.get("aud")
+        clients = [payload.get("azp"), *(audience if isinstance(audience, list) else [audience])]
+        if selected.client_id in clients:
+            return
+        for other in self._directory.oidc.providers.values():
+            if other.client_id in clients:
+                advice = f"Send the RoleArn {other.role_arn}" if other.role_arn else "Omit RoleArn"
+                raise InvalidIdentityToken(
+                    f"The token is for the client {other.client_id!r}, "
+                    f"but the RoleArn is missing or does not select its provider. {advice}."
+                )
 
 
 def _completed(payload: dict[str, Any], user_info: dict[str, Any]) -> dict[str, Any]:
@@ -203,6 +218,15 @@ def _parse(token: str) -> dict[str, Any]:
         return msgspec.json.decode(payload, type=dict[str, Any])
     except (jwt.PyJWTError, ValueError, RecursionError) as error:
         raise InvalidIdentityToken("The ID Token provided is not a valid JWT.") from error
+
+
+def _require_public_key(token: str) -> None:
+    """Reject a token that no published key could verify. Its issuer may have no key set at all."""
+    if (algorithm := jwt.get_unverified_header(token).get("alg")) in _SHARED_SECRET:
+        raise InvalidIdentityToken(
+            f"The token is signed with a shared secret ({algorithm}), which is not accepted. "
+            "Select an RSA or ECDSA signing key at the identity provider."
+        )
 
 
 def _standard_claims(payload: dict[str, Any]) -> _Standard:

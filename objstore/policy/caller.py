@@ -12,6 +12,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
 from objstore.model.snapshots import Pin
+from objstore.policy.condition_keys import claim_prefixes
 from objstore.policy.decision import ApplicablePolicies
 from objstore.policy.statement import EVERYONE, Policy, Principal, Reach, UnknownClaim
 
@@ -266,11 +267,12 @@ def with_claims(
 
     `unknown` lists claims that are ambiguous, incomplete or too large to keep. Looking one of them up raises `UnknownClaim`.
     """
-    prefix = provider.partition("/")[2].lower() + ":"
-    claims = {prefix + name: found for name, found in values.items()}
+    prefixes = claim_prefixes(provider.partition("/")[2])
+    claims = {prefix + name: found for prefix in prefixes for name, found in values.items()}
     facts = {**claims, **caller.facts, "aws:federatedprovider": (provider,)}
     if unknown:
-        return replace(caller, facts=_PartialFacts(facts, [prefix + name for name in unknown]))
+        keys = [prefix + name for prefix in prefixes for name in unknown]
+        return replace(caller, facts=_PartialFacts(facts, keys))
     return replace(caller, facts=facts)
 
 

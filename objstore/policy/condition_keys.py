@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS, actions_named
@@ -18,6 +19,7 @@ __all__ = [
     "JWT_KEYS",
     "MULTIVALUED_KEYS",
     "actions_with",
+    "claim_prefixes",
     "is_carried_by",
     "is_claim",
 ]
@@ -155,6 +157,17 @@ def actions_with(key: str) -> frozenset[str] | None:
 
 def is_claim(key: str) -> bool:
     return _CLAIM.fullmatch(key) is not None
+
+
+@lru_cache(maxsize=256)
+def claim_prefixes(issuer: str) -> tuple[str, ...]:
+    """Return what the condition keys of an issuer's claims start with. `issuer` is its URL without the scheme.
+
+    A final slash is optional, or a Deny with the other spelling would never apply. Both URLs have the same signing keys.
+    """
+    bare = issuer.lower().rstrip("/")
+    spellings = (f"{bare}:", f"{bare}/:") if is_claim(f"{bare}:sub") else ()
+    return tuple(dict.fromkeys((f"{issuer.lower()}:", *spellings)))
 
 
 def is_carried_by(key: str, action: str) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
-from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with, is_claim
+from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with, claim_prefixes, is_claim
 from objstore.policy.conditions import Condition
 from objstore.policy.patterns import Patterns, no_values, variables_in
 from objstore.policy.statement import EVERYONE, Statement
@@ -181,7 +181,7 @@ def _issuers(statement: Statement) -> tuple[str, ...]:
     names = statement.principals or ()
     if not all(map(_OIDC_PROVIDER.fullmatch, names)):
         return ()
-    return tuple(f"{name.partition('/')[2].lower()}:" for name in names)
+    return tuple(prefix for name in names for prefix in claim_prefixes(name.partition("/")[2]))
 
 
 def _variables(element: str, values: Sequence[Any], *, has_variables: bool) -> Iterator[_Finding]:

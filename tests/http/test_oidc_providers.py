@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 from html import unescape
 
+import jwt
 import pytest
 from structlog.testing import capture_logs
 
 from objstore.outbound.http import Endpoint
 from tests.http.test_oidc_claims import READ, reads, stocked
-from tests.http.test_oidc_settings import assume, define, issuer, start, writes  # noqa: F401 - fixtures
+from tests.http.test_oidc_settings import CLIENT, ROLE, assume, define, issuer, start, writes  # noqa: F401 - fixtures
+from tests.http.test_setup_file import allow, apply, policy, setup_of
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.iam import Iam
+from tests.kit.clients.oidc import Federation
 
 GITHUB_SUB = "repo:me@123/site@456:ref:refs/heads/main"
 SOURCE = {"src1": {"endpoint": "https://graph.example/users/ann/getMemberObjects"}}
@@ -120,9 +123,10 @@ def test_a_deny_applies_if_the_groups_are_incomplete(run, issuer, overage):  # n
         federation = await stocked(web, issuer)
         await federation.permit(READ, READ | denial)
         assert (await reads(federation), await reads(federation, **overage)) == (200, 403)
+        assert f"Statement[1]; {issuer.name}:groups is unknown" in await rejections(web)
         await federation.trust({}, denial)
         assert (await federation.assume(**overage)).code == "AccessDenied"
-        assert "groups is unknown" in await rejections(web)
+        assert "groups is unknown, because" in await rejections(web)
 
     run(story)
 
@@ -145,6 +149,102 @@ def test_a_provider_in_the_settings_misses_no_deny(start, issuer, overage):  # n
             issuer.user_info["access"] = {"sub": "job", "groups": ["staff"]}
             token = issuer.token(web, **overage)
             assert await writes(web, await assume(web, token, WebIdentityAccessToken="access"))
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("name", ["guard", "writeonly"])
+def test_a_policy_that_a_start_has_removed_is_not_skipped(start, issuer, name):  # noqa: F811
+    """The second name replaces a built-in policy."""
+    right = setup_of({"policies": {name: policy(allow("box/kept", Effect="Deny"))}})
+    truncated = {"buckets": {"box": {}}}
+
+    def sign_in(web, *names):
+        return assume(web, issuer.token(web, policy=["readwrite", "some group", *names]))
+
+    async def story():
+        async with start(setup=right) as web:
+            old = await sign_in(web, name)
+        async with start(setup=setup_of(truncated)) as web:
+            assert not await writes(web, old, "kept")
+            assert (await sign_in(web, name)).code == "AccessDenied"
+            assert f"names the policy {name}, which was missing" in await rejections(web)
+            assert await writes(web, await sign_in(web, name.upper()))
+        async with start(setup=right) as web:
+            for session in (old, await sign_in(web, name)):
+                assert [await writes(web, session, key) for key in ("k", "kept")] == [True, False]
+        async with start(setup=setup_of(truncated)) as web:
+            await apply(web, truncated)
+            assert not await writes(web, old)
+            assert await writes(web, await sign_in(web, name), "kept")
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("in_url", "in_key"), [("/", ""), ("", "/")])
+def test_a_final_slash_is_optional_in_condition_keys(run, issuer, in_url, in_key):  # noqa: F811
+    issuer.url += in_url
+    prefix = f"{issuer.name}{in_key}:"
+    denial = {"Effect": "Deny", "Condition": {"StringEquals": {f"{prefix}groups": "guests"}}}
+
+    async def story(web):
+        federation = await stocked(web, issuer)
+        home = READ | {"Resource": f"arn:aws:s3:::box/${{{prefix}sub}}/*"}
+        await federation.permit(home, READ | denial)
+        for claims, status in (({}, 200), ({"groups": ["guests"]}, 403), (OVERAGES[0], 403)):
+            assert await reads(federation, "ann/k", sub="ann", **claims) == status
+        await federation.trust({}, denial)
+        assert [(await federation.assume(groups=[one])).status for one in ("staff", "guests")] == [
+            200,
+            403,
+        ]
+
+    run(story)
+
+
+def test_an_allow_that_needs_an_unknown_claim_is_explained(run, issuer):  # noqa: F811
+    async def story(web):
+        federation = await stocked(web, issuer)
+        await federation.permit(READ | {"Resource": f"arn:aws:s3:::box/${{{issuer.name}:team}}/*"})
+        assert await reads(federation, "ann/k", **OVERAGES[0]) == 403
+        assert "is unknown" not in await rejections(web)
+        assert await reads(federation, "ann/k", _claim_names={"team": "src1"}) == 403
+        assert f"{issuer.name}:team is unknown" in await rejections(web)
+
+    run(story)
+
+
+def test_a_shared_secret_is_named_even_if_the_issuer_has_no_keys(run, issuer):  # noqa: F811
+    async def story(web):
+        federation = await Federation.create(web, issuer)
+        issuer.status = 404
+        answer = await federation.send(jwt.encode({"iss": issuer.url}, "s" * 40, "HS256"))
+        assert answer.code == "InvalidIdentityToken"
+        assert (await federation.assume()).code == "IDPCommunicationError"
+        listed = await rejections(web)
+        assert "shared secret (HS256)" in listed
+        assert "Cannot fetch the keys" in listed
+
+    run(story)
+
+
+def test_a_role_arn_that_selects_another_provider_is_named(start, issuer):  # noqa: F811
+    second = {
+        "CONFIG_URL_APP": f"{issuer.url}/.well-known/openid-configuration",
+        "CLIENT_ID_APP": CLIENT,
+        "ROLE_POLICY_APP": "readwrite",
+    }
+
+    async def story():
+        async with start(**second) as web:
+            token = issuer.token(web, aud=CLIENT)
+            for arn in ("", ROLE["RoleArn"][:-1]):
+                assert (
+                    f"Send the RoleArn {ROLE['RoleArn']}".encode()
+                    in (await assume(web, token, RoleArn=arn)).body
+                )
+            assert await writes(web, await assume(web, token, **ROLE))
+            assert b"Omit RoleArn" in (await assume(web, issuer.token(web), **ROLE)).body
 
     asyncio.run(story())
 

@@ -44,7 +44,7 @@ def start(tmp_path, issuer):
     """Start a node with variables; those of OIDC are given without their prefix."""
 
     @asynccontextmanager
-    async def started(only_issuer="", **variables):
+    async def started(only_issuer="", setup=None, **variables):
         given = {
             "CONFIG_URL": f"{issuer.url}/.well-known/openid-configuration",
             "CLIENT_ID": "store",
@@ -63,7 +63,7 @@ def start(tmp_path, issuer):
         settings = replace(
             settings, s3=replace(settings.s3, minio_dialect=True, access_log_flush_s=0.02)
         )
-        async with open_node(settings, clock=issuer.clock) as node:
+        async with open_node(settings, clock=issuer.clock, setup=setup) as node:
             yield Web(node, issuer.clock, *ROOT)
 
     return started
