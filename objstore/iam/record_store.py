@@ -37,6 +37,7 @@ from objstore.iam.records import (
 from objstore.model.features import Feature
 from objstore.model.names import CanonicalId
 from objstore.model.versioned import RecordCodec
+from objstore.policy.document import compile_identity_policy
 
 __all__ = ["CODECS", "LoadedEntity", "Record", "RecordStore"]
 
@@ -139,10 +140,16 @@ class RecordStore:
     async def list_policies(self, account: CanonicalId) -> Sequence[ManagedPolicy]:
         return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
 
-    async def policies_set_aside(self, account: CanonicalId) -> set[str]:
-        """Return the names of the policies that a server's start has removed, and that a setup file can bring back."""
+    async def denials_set_aside(self, account: CanonicalId) -> set[str]:
+        """Return the names of the policies with a Deny that a server's start has removed, and that a file can bring back."""
         items = await self._control.list(set_aside_key(account, Kind.POLICY.value, ""))
-        return {POLICIES.decode(item.value).name for item in items}
+        return {
+            policy.name
+            for policy in (POLICIES.decode(item.value) for item in items)
+            if not all(
+                one.is_allow for one in compile_identity_policy(policy.text.encode()).statements
+            )
+        }
 
     async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:
         return [PROVIDERS.decode(item.value) for item in await self._items(account, Kind.PROVIDER)]

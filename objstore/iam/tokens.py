@@ -189,7 +189,7 @@ class TokenActions:
                 f"The token marks its claim {provider.claim_name!r} as incomplete, so a policy with a Deny could be missed. "
                 "Configure the provider to send only the groups that are assigned to this application."
             )
-        elif missing and (lost := missing & await self._directory.policies_set_aside(OIDC_ACCOUNT)):
+        elif missing and (lost := missing & await self._directory.denials_set_aside(OIDC_ACCOUNT)):
             text = (
                 f"The {source} names the policy {min(lost)}, which was missing from the setup file at a server's start. "
                 "An administrator must restore it, or make its removal final with `objstore-node apply`."

@@ -12,6 +12,7 @@ import msgspec
 
 from objstore.cluster.control.keys import SETUP_KEY, SETUP_LOCK_KEY, SETUP_MARKS, SETUP_STARTS
 from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore, Item
+from objstore.cluster.feature_level import FeatureGate
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import OperationAborted, Unavailable
 from objstore.model.plural import counted
@@ -93,6 +94,7 @@ class Ledger:
     async def save(self, run: LastRun) -> None:
         if len(value := _CODEC.encode(run)) > VALUE_BYTES_MAX:
             raise SetupError("the names in the file exceed 1 MiB: declare fewer buckets or users")
+        await FeatureGate(self._control).admit(run)
         await self._control.put(SETUP_KEY, value)
 
     async def is_new_to_node(self, node: str, setup: Setup) -> bool:

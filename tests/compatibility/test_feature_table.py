@@ -25,6 +25,7 @@ from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part
 from objstore.placement.ring import _RingRecord
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from objstore.service.pitr.records import RestoreRun
+from objstore.setup.ledger import LastRun
 from tests.compatibility import discovery
 from tests.compatibility.released import RELEASES, load_sample
 from tests.compatibility.test_formats import RECORDS, short, successors
@@ -65,7 +66,7 @@ SAFE_TO_DROP = {
 ITEM_KINDS = {
     f"?{kind.subresource}": kind for kind in (*KINDS.values(), *ADMIN_KINDS) if not kind.field
 }
-GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, *get_args(IamRecord)} | {
+GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, LastRun, *get_args(IamRecord)} | {
     kind.codec._decoder.type for kind in ITEM_KINDS.values()
 }
 """The records whose every write passes `FeatureGate`, and that `RecordCodec` stores without unused fields."""

@@ -68,6 +68,7 @@ NO_DIRECTORIES = {
     "cluster secret",
     "import",
     "install-minio",
+    "setup check",
     "setup schema",
     "version",
 }
