@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -57,6 +58,8 @@ _NOT_SAVED: Final = (
     f"no data directory has a readable {ROOT_KEYS_FILE}, so admin commands do not find the root keys. "
     "Make sure that the drives are writable, and restart the server"
 )
+_FILES_S: Final = 2.0
+"""A report waits this long for the key files, and then uses their previous content. Other checks report a drive that hangs."""
 
 _log = structlog.get_logger("objstore.keys")
 
@@ -188,7 +191,9 @@ class RootKeyManager:
                 asyncio.to_thread(self._update_files, (), force=True),
             )
         elif not self._directories.are_asleep():
-            await asyncio.to_thread(self._update_files, ())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_FILES_S):
+                    await asyncio.to_thread(self._update_files, ())
         return self._local()
 
     def _adopt(self, rotation: Rotation | None) -> None:
