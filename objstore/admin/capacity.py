@@ -17,7 +17,7 @@ from objstore.admin.store import Drive, StoreView
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
 from objstore.drives.space_meter import FileBytes, Measurement, Space, SpaceMeter
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import NoSuchBucket
+from objstore.model.errors import NoSuchBucket, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme, Usage
 from objstore.model.sizes import Contents, SpaceBreakdown, UsableSpace
@@ -29,6 +29,7 @@ from objstore.service.registry import BucketRegistry
 __all__ = ["Capacity", "CapacityReader", "capacity_operation", "usable_free"]
 
 _CATALOG_COPIES: Final = 3
+_USAGE_S: Final = 0.5
 
 
 class Capacity(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,18 +56,25 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def usable_free(
-    ring: Ring, drives: Sequence[Drive], counts: Mapping[str, int], *, is_reduced: bool
+    ring: Ring,
+    drives: Sequence[Drive],
+    counts: Mapping[str, int],
+    trash: Mapping[str, int],
+    *,
+    is_reduced: bool,
 ) -> tuple[UsableSpace, ...]:
-    """`counts` has the number of drives that share each drive's filesystem."""
-    # To `ring_capacity`, 0 means unknown.
-    free = {
-        DriveId(one.slot): max(1, (one.free_bytes - one.reserve_bytes) // counts.get(one.slot, 1))
-        for one in drives
-        if one.is_up and one.size_bytes
-    }
+    """`counts` has the number of drives that share each drive's filesystem, and `trash` the bytes that each can purge."""
+
+    def room(drive: Drive) -> int:
+        spare = (drive.free_bytes - drive.reserve_bytes) // counts.get(drive.slot, 1)
+        if drive.is_full:  # Without inodes, free bytes are of no use.
+            spare = min(0, spare)
+        return max(1, spare + trash.get(drive.slot, 0))  # To `ring_capacity`, 0 means unknown.
+
+    free = {DriveId(one.slot): room(one) for one in drives if one.is_up and one.size_bytes}
     schemes, sizes = schemes_of(ring), (COPIED_BYTES_MAX, SMALL_BYTES_MAX, 2**53 - 1)
     return tuple(
-        UsableSpace(size, capacity.usable_bytes)
+        UsableSpace(size, capacity.usable_bytes if free[capacity.first_full[0]] > 1 else 0)
         for size in sizes
         if (capacity := ring_capacity(ring, free, schemes.for_size(size, is_reduced=is_reduced)))
     )
@@ -102,7 +110,7 @@ class CapacityReader:
 
     async def read(self) -> Capacity:
         store, reader = self.store, ContentsReader(self.catalog)
-        drives, counts = await store.list_drives(), await read_drive_counts(store.control)
+        counts = await read_drive_counts(store.control)
         usages: list[Usage] = []
         contents = Contents()
         async for bucket in self.registry.scan():
@@ -111,9 +119,14 @@ class CapacityReader:
                 contents = add_contents(contents, await reader.read(bucket, usage))
                 usages.append(usage)
             await asyncio.sleep(0)
+        # In this order, trash that is purged meanwhile does not count twice.
+        drives = await asyncio.gather(*map(self._refreshed, await store.list_drives()))
         space = await self.meter.total()
         logical_bytes = sum(usage.logical_bytes for usage in usages)
-        usable = usable_free(store.rings.current, drives, counts, is_reduced=store.is_reduced)
+        usable, available = (
+            usable_free(store.rings.current, drives, counts, trash, is_reduced=store.is_reduced)
+            for trash in ({}, space.purgeable)
+        )
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
@@ -124,15 +137,26 @@ class CapacityReader:
             physical_bytes=space.physical_bytes,
             is_physical_partial=space.is_physical_partial,
             usable_free=usable,
-            breakdown=self._breakdown(contents, space, usable),
+            breakdown=self._breakdown(contents, space, available),
         )
 
     async def space(self) -> Space:
         found = await self.read()
         return Space(**{name: getattr(found, name) for name in Space.__struct_fields__})
 
+    async def _refreshed(self, drive: Drive) -> Drive:
+        """The polled usage of a local drive can precede a purge, whose space would then count neither as free nor as trash."""
+        if drive.is_up and drive.size_bytes and not drive.node:
+            with suppress(ObjstoreError, TimeoutError, KeyError):
+                async with asyncio.timeout(_USAGE_S):
+                    usage = await self.store.drives[DriveId(drive.slot)].usage()
+                return msgspec.structs.replace(
+                    drive, free_bytes=usage.free_bytes, is_full=bool(usage.shortage)
+                )
+        return drive
+
     def _breakdown(
-        self, contents: Contents, space: Measurement, usable: Sequence[UsableSpace]
+        self, contents: Contents, space: Measurement, available: Sequence[UsableSpace]
     ) -> SpaceBreakdown:
         rings, is_reduced, files = self.store.rings, self.store.is_reduced, space.files
         found = SpaceBreakdown(
@@ -144,17 +168,12 @@ class CapacityReader:
         if not found.is_partial:
             copies = _CATALOG_COPIES if len(rings.current.members) >= _CATALOG_COPIES else 1
             found = _divide(found, files, rings.schemes.of_class(is_reduced=is_reduced), copies)
-
-        def available(free: UsableSpace) -> int:
-            scheme = rings.schemes.for_size(free.object_bytes_max, is_reduced=is_reduced)
-            return free.free_bytes + files.trash * scheme.k // scheme.width
-
         return msgspec.structs.replace(
             found,
             age_s=space.age_s,
             trash_retention_s=self.trash_retention_s,
-            available_bytes=available(usable[-1]) if usable else None,
-            available_small_bytes=available(usable[0]) if usable else None,
+            available_bytes=available[-1].free_bytes if available else None,
+            available_small_bytes=available[0].free_bytes if available else None,
         )
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -34,6 +34,7 @@ from objstore.storage.layout import (
     origin_entry,
     shard_path,
 )
+from objstore.storage.posix_drive import PosixDrive
 
 __all__ = ["PHYSICAL", "SPACE", "FileBytes", "Measurement", "Space", "SpaceMeter"]
 
@@ -86,6 +87,19 @@ class Measurement(msgspec.Struct, frozen=True, kw_only=True):
     """False if `files` omits a node that runs an older release."""
     age_s: int = 0
     """The time since the oldest of the walks began."""
+    purgeable: dict[str, int] = {}
+    """By slot, the measured trash that has not been purged since. Older releases omit it."""
+
+
+class _MeasuredTrash(NamedTuple):
+    """In a large store, much of the trash is purged between two walks."""
+
+    drive: PosixDrive
+    size_bytes: int
+    purged_before: int
+
+    def left_bytes(self) -> int:
+        return max(0, self.size_bytes - (self.drive.purged_bytes - self.purged_before))
 
 
 PHYSICAL: Final = Method[None, Measurement]("node.physical-bytes", 3.0)
@@ -110,6 +124,7 @@ class SpaceMeter(Job):
         self._directories = directories
         self._others = others
         self._files: dict[str, FileBytes] = {}
+        self._trash: dict[str, _MeasuredTrash] = {}
         self._measured_s = monotonic()
         self._walk: Iterator[None] | None = None
         self._step: asyncio.Future[int] | None = None
@@ -137,6 +152,7 @@ class SpaceMeter(Job):
             files=FileBytes.total(one.files for one in nodes),
             has_all_files=all(one.has_all_files for one in nodes),
             age_s=max(one.age_s for one in nodes),
+            purgeable={slot: size for one in nodes for slot, size in one.purgeable.items()},
             physical_bytes=sum(one.physical_bytes for one in nodes),
             is_physical_partial=bool(remote.errors) or any(n.is_physical_partial for n in nodes),
         )
@@ -158,6 +174,11 @@ class SpaceMeter(Job):
             files=files,
             has_all_files=True,
             age_s=round(monotonic() - self._measured_s) if any(found) else 0,
+            purgeable={
+                str(one.slot): trash.left_bytes()
+                for one in self._directories.listed
+                if (trash := self._trash.get(one.slot)) and trash.drive is one.drive
+            },
         )
 
     async def _advance(self) -> bool:
@@ -177,23 +198,27 @@ class SpaceMeter(Job):
         return count
 
     def _measure(self) -> Iterator[None]:
-        found = {}
+        found, trash = {}, {}
         for one in tuple(self._directories.listed):
-            if one.drive is not None and not one.drive.is_suspended:
+            if (drive := one.drive) is not None and not drive.is_suspended:
+                trashed = drive.trash_blocks()
                 kinds = (
                     _shard_sizes(one.directory),
                     (_blocks(one.directory / name) for name in _CATALOG_NAMES),
-                    one.drive.trash_blocks(),
+                    trashed,
                     _other_sizes(one.directory),
                 )
                 with suppress(OSError):
-                    totals = [0] * len(kinds)
+                    totals, purged_before = [0] * len(kinds), 0
                     for index, sizes in enumerate(kinds):
+                        if sizes is trashed:
+                            purged_before = drive.purged_bytes
                         for size in sizes:
                             totals[index] += size
                             yield None
-                    found[str(one.slot)] = FileBytes(*totals)
-        self._files, self._measured_s = found, self._started_s
+                    files = found[str(one.slot)] = FileBytes(*totals)
+                    trash[str(one.slot)] = _MeasuredTrash(drive, files.trash, purged_before)
+        self._files, self._trash, self._measured_s = found, trash, self._started_s
 
 
 def _blocks(path: Path) -> int:

@@ -64,15 +64,18 @@ class DriveUsage(msgspec.Struct, frozen=True):
     reserve_files: int
     errors_count: int = 0
     """Number of failed system calls and corrupt shards since the drive was opened."""
+    has_room_in_trash: bool = False
+    """The drive is about to reach its reserve, but the next write can purge enough of the trash."""
+
+    @property
+    def needed_bytes(self) -> int:
+        """With less space above its reserve, the drive is full: one data block (4 MiB), or the reserve if that is smaller."""
+        return min(_BLOCK_BYTES, self.reserve_bytes)
 
     @property
     def shortage(self) -> str:
-        """What the drive lacks for new shards: `space`, `inodes`, or "" if neither. Its reserve does not count as free.
-
-        Space is lacking if less than one data block (4 MiB) is free. If the reserve is smaller than a block, the reserve's size
-        is the threshold instead.
-        """
-        if not self.takes_bytes(min(_BLOCK_BYTES, self.reserve_bytes)):
+        """What the drive lacks for new shards: `space`, `inodes`, or "" if neither. Its reserve does not count as free."""
+        if not self.takes_bytes(self.needed_bytes) and not self.has_room_in_trash:
             return "space"
         return "" if self.takes(0) else "inodes"
 

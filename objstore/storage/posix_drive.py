@@ -303,6 +303,11 @@ class PosixDrive:
         """Yield the space that each file of the trash takes. This blocks, and raises `OSError`."""
         return self._shards.trash.sizes(in_blocks=True)
 
+    @property
+    def purged_bytes(self) -> int:
+        """The space that this process has freed in the trash since it opened the drive."""
+        return self._shards.trash.freed_bytes
+
     async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
         return await self.run(partial(self._shards.list_page, directory, cursor))
 

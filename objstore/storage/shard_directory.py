@@ -160,7 +160,7 @@ class ShardDirectory:
     def usage(self) -> DriveUsage:
         self.check_in_service()
         try:
-            usage = self._space.usage()
+            usage = self._space.report()
         except OSError as error:
             raise self._translated(error) from error
         return msgspec.structs.replace(usage, errors_count=self._errors_count)

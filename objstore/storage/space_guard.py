@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import accumulate, islice
 from pathlib import Path
 from time import monotonic
 from typing import Final
+
+from msgspec.structs import replace
 
 from objstore.free_space import EXHAUSTED, note_exhausted
 from objstore.model.errors import StorageFull
@@ -24,6 +27,7 @@ _AMPLE_S: Final = 0.1
 """How long, in seconds, shard writes skip further free-space checks after one check has found plenty of space and inodes."""
 _MARGIN_BYTES: Final = 16 * MIB
 """The space above the reserve that writes keep free at the expense of the trash, for the catalog and for concurrent writes."""
+_EXAMINED_FILES_MAX: Final = 1_000
 
 
 class SpaceGuard:
@@ -40,6 +44,18 @@ class SpaceGuard:
 
     def usage(self) -> DriveUsage:
         return usage_of(self._root, self._reserve_bytes)
+
+    def report(self) -> DriveUsage:
+        """Return the usage, and whether the trash keeps the drive from being full.
+
+        Below the reserve it does not: the catalog then rejects uploads until the trash has been purged.
+        """
+        usage = self.usage()
+        if usage.shortage != "space" or not usage.takes(0):
+            return usage
+        freed = accumulate(islice(self._trash.sizes(), _EXAMINED_FILES_MAX))
+        has_room = any(usage.takes_bytes(usage.needed_bytes - size) for size in freed)
+        return replace(usage, has_room_in_trash=has_room)
 
     def require(self, size_bytes: int) -> None:
         """Free as much of the trash as a write needs. Raises `OSError`, and `StorageFull` if it would still use the reserve."""

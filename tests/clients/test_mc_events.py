@@ -111,6 +111,10 @@ def test_an_init_script_adds_a_target(tmp_path):
 
 
 def check_watch(mc, log):
+    for events, target in (("get", "s"), ("get,replica", "s/box"), ("bucket-creation", "s/box")):
+        command = [needs.program("mc"), "watch", "--events", events, target]
+        with running(command, mc.environment, log):
+            wait_until(lambda: "`mc admin trace`" in log.read_text(), "the advice")
     with running([needs.program("mc"), "watch", "--json", "s/box"], mc.environment, log):
         wait_until(lambda: mc("cp read.json s/box/é+") and log.read_text(), "the first event")
         assert json.loads(log.read_text().splitlines()[0])["events"]["path"].endswith("/box/é+")

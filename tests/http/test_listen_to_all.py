@@ -129,3 +129,22 @@ def test_too_many_buckets_are_an_error_with_advice(run, monkeypatch):
         assert "mc watch ALIAS/BUCKET" in answer.element("Message")
 
     run(story)
+
+
+@pytest.mark.parametrize(
+    ("path", "event"),
+    [
+        ("/", "s3:ObjectAccessed:*"),
+        ("/box", "s3:ObjectAccessed:Get"),
+        ("/box", "s3:Replication:*"),
+        ("/box", "s3:BucketCreated:*"),
+    ],
+)
+def test_a_listener_that_would_get_nothing_is_told_what_works(run, path, event):
+    async def story(web):
+        response = await web.ask("GET", path, (("events", event),))
+        assert (response.status, response.code) == (400, "InvalidArgument")
+        for text in (event, "--events put,delete", "mc admin trace"):
+            assert text in response.element("Message")
+
+    run(story)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 from urllib.parse import urlencode
 
 import pytest
@@ -14,6 +15,7 @@ from objstore.api.minio.store import describe_servers
 from objstore.s3.dates import iso_date
 from tests.kit.clients.actor import Actor, open_link
 from tests.kit.clients.minio_admin import SECRET, Admin, allow, cheap_key, deny, policy
+from tests.kit.waiting import until
 
 HOUR_MS = 3_600_000
 
@@ -439,12 +441,25 @@ def test_quota_usage_and_info(story):
         assert [drive["state"] for drive in info["servers"][0]["drives"]] == ["ok"]
 
 
+def test_info_counts_a_shared_filesystem_once(run, tmp_path):
+    async def play(web):
+        async def drives():
+            return (await Admin(web)("info"))["servers"][0]["drives"]
+
+        found = await until(drives, accept=lambda rows: all(row["totalspace"] for row in rows))
+        total = sum(one["totalspace"] for one in found)
+        assert total == pytest.approx(shutil.disk_usage(tmp_path).total, rel=0.25)
+        assert sum(one["usedspace"] + one["availspace"] for one in found) == total
+
+    run(play, directories=4)
+
+
 def test_info_assigns_drives_to_nodes():
     drive = {"directory": "/d", "slot": "s", "size_bytes": 9, "free_bytes": 4}
     drives = [{**drive, "node": "", "is_up": True}, {**drive, "node": "b:1", "is_up": False}]
     states = {"a:1": "self", "b:1": "down", "gateway:1": "alive"}
     nodes = [{"address": name, "state": state, "version": "1"} for name, state in states.items()]
-    info = describe_servers({"drives": drives, "scheme": "1+1"}, nodes, 5)
+    info = describe_servers({"drives": drives, "scheme": "1+1"}, nodes, 5, {})
     shown = [(one["state"], [drive["state"] for drive in one["drives"]]) for one in info["servers"]]
     assert shown == [("online", ["ok"]), ("offline", ["offline"]), ("online", [])]
     assert (info["backend"]["onlineDisks"], info["backend"]["offlineDisks"]) == (1, 1)
@@ -459,9 +474,8 @@ def test_the_data_drives_of_info_give_the_usable_capacity(count, data, parity):
         "drives": [{**drive, "node": "", "is_up": True}] * count,
         "scheme": f"{data}+{parity}",
     }
-    (server,) = describe_servers(cluster, [{"address": "a:1", "state": "self", "version": "1"}], 5)[
-        "servers"
-    ]
+    nodes = [{"address": "a:1", "state": "self", "version": "1"}]
+    (server,) = describe_servers(cluster, nodes, 5, {})["servers"]
     usable = sum(one["disk_index"] < data for one in server["drives"])
     assert usable == pytest.approx(count * data / (data + parity), abs=0.5)
 

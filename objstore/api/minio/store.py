@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -10,6 +11,7 @@ import msgspec
 from objstore import __version__
 from objstore.api.minio.config_targets import listed_arn
 from objstore.api.minio.request import AdminError, AdminRequest, Route
+from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.iam.errors import Denied
 from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
@@ -149,7 +151,10 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
     if not may_on_store(request, "objstore:GetCluster"):
         raise Denied("This request needs objstore:GetCluster.")
     cluster = await request.backend.status("cluster")
-    described = describe_servers(cluster, await _nodes(request), request.backend.uptime_s())
+    counts: Mapping[str, int] = {}
+    with suppress(Unavailable):
+        counts = await read_drive_counts(request.backend.control)
+    described = describe_servers(cluster, await _nodes(request), request.backend.uptime_s(), counts)
     buckets = await _all_buckets(request)
     try:
         total, problem = _total(await _usage(request, buckets)), {}
@@ -172,9 +177,15 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
 
 
 def describe_servers(
-    cluster: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], uptime_s: int
+    cluster: Mapping[str, Any],
+    nodes: Sequence[Mapping[str, Any]],
+    uptime_s: int,
+    counts: Mapping[str, int],
 ) -> dict[str, Any]:
-    """Translate the `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` derives capacity from them."""
+    """Translate the `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` derives capacity from them.
+
+    `counts` has the number of drives that share each drive's filesystem. Each shows its share, because `mc` adds them up.
+    """
     drives = cluster["drives"]
     data, parity = map(int, cluster["scheme"].split("+"))
     network = _states(nodes)
@@ -188,7 +199,7 @@ def describe_servers(
             "poolNumber": 1,
             "poolNumbers": [1],
             "drives": [
-                _drive(drive, *_position(index, len(drives), data + parity))
+                _drive(drive, counts, *_position(index, len(drives), data + parity))
                 for index, drive in enumerate(drives)
                 if drive["node"] == ("" if node["state"] == "self" else node["address"])
             ],
@@ -214,15 +225,20 @@ def _position(index: int, drives_count: int, width: int) -> tuple[int, int]:
     return set_index, (2 * within + 1) * width // (2 * count)
 
 
-def _drive(drive: Mapping[str, Any], set_index: int, index: int) -> dict[str, Any]:
+def _drive(
+    drive: Mapping[str, Any], counts: Mapping[str, int], set_index: int, index: int
+) -> dict[str, Any]:
+    size, free = (
+        drive[key] // counts.get(drive["slot"], 1) for key in ("size_bytes", "free_bytes")
+    )
     return {
         "endpoint": drive["directory"],
         "path": drive["directory"],
         "uuid": drive["slot"],
         "state": "ok" if drive["is_up"] else "offline",
-        "totalspace": drive["size_bytes"],
-        "usedspace": drive["size_bytes"] - drive["free_bytes"],
-        "availspace": drive["free_bytes"],
+        "totalspace": size,
+        "usedspace": size - free,
+        "availspace": free,
         "pool_index": 0,
         "set_index": set_index,
         "disk_index": index,
