@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+from objstore.cluster.control.store import ControlStore
 from objstore.encryption.key_service import KeyService
 from objstore.iam.call import Answer, Handler
 from objstore.iam.directory import Directory
@@ -51,6 +52,7 @@ class Backend(NamedTuple):
     host_id: bytes
     ldap: LdapAccess
     compression: CompressionPolicy
+    control: ControlStore
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from objstore.s3.decode.address import required
 from objstore.s3.request import S3Request
 from objstore.s3.xml import Element, tag
 
-__all__ = ["NOTIFICATION", "NotificationRequest", "check_events", "consumer_of"]
+__all__ = ["NOTIFICATION", "NotificationRequest", "consumer_of"]
 
 _ELEMENTS: Final = {f"{name}Configuration": name for name in ("Topic", "Queue", "CloudFunction")}
 _RULES_MAX: Final = 100
@@ -52,7 +52,7 @@ def consumer_of(rule: NotificationRule) -> str:
     return f"notify:{target_name(rule.arn)}"
 
 
-def check_events(events: tuple[str, ...]) -> None:
+def _check_events(events: tuple[str, ...]) -> None:
     """Reject unknown event types, and a list with only types that are never sent. `mc` adds read events by default."""
     for event in events:
         if not is_event_type(event):
@@ -95,7 +95,7 @@ def _rule(element: Element) -> NotificationRule:
         raise MalformedXml
     if len(arn) > 2048 or target_name(arn) is None:
         raise invalid_argument("The ARN could not be parsed", name=name, value=arn[:2048])
-    check_events(events)
+    _check_events(events)
     filters = _filters(element.child("Filter"))
     rule_id = (
         element.text_of("Id") or sha256(repr((arn, events, filters)).encode()).hexdigest()[:32]

@@ -195,6 +195,7 @@ class Gateway(Struct, frozen=True):
             parts.host_id,
             self.ldap,
             self.services.compression,
+            parts.control,
         )
         app = MinioAdminApi(
             self.edge, self.pipeline, backend, self.instruments.live, public_host=public_host
