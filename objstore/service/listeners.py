@@ -20,7 +20,7 @@ from objstore.s3.access import decision_on
 from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.events import EventEncoder
 from objstore.s3.inputs import ListBucketsInput
-from objstore.s3.listen import BUCKET_CREATED, BUCKET_REMOVED, LISTEN
+from objstore.s3.listen import BUCKET_CREATED, BUCKET_REMOVED, LISTEN, LISTEN_TO_ALL
 from objstore.s3.outputs import ListBucketsOutput
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.ports import Call
@@ -171,15 +171,16 @@ class _AllBuckets:
 
 
 def _is_permitted(context: AuthorizationContext, bucket: BucketRecord) -> bool:
-    """`s3:ListenNotification` covers the buckets of the caller's account, except those for which a statement denies listening."""
+    """One of the two actions must be allowed on the bucket's ARN. A Deny of `s3:ListenBucketNotification` always applies."""
+    context = replace(context, operation=LISTEN, bucket=bucket)
     try:
-        decision = decision_on(
-            replace(context, operation=LISTEN, bucket=bucket), LISTEN.action.lower()
-        )
+        decision = decision_on(context, LISTEN.action.lower())
+        if decision.is_allowed or decision.statement is not None:
+            return decision.is_allowed
+        is_own = bucket.owner == context.caller.principal.account
+        return is_own and decision_on(context, LISTEN_TO_ALL.action.lower()).is_allowed
     except FactAway:
         return False
-    is_own = bucket.owner == context.caller.principal.account
-    return decision.is_allowed or (is_own and decision.statement is None)
 
 
 def _upload(key: bytes, at: int, etag: str, size: int) -> Change:

@@ -89,7 +89,15 @@ def test_objects_that_precede_the_feed_of_a_new_bucket_are_reported(run, monkeyp
     run(story)
 
 
-def test_a_listener_sees_only_its_account_and_no_denied_bucket(run):
+@pytest.mark.parametrize(
+    "statements",
+    [
+        (LISTEN, deny("s3:*", Resource="arn:aws:s3:::secret")),
+        ({"Effect": "Allow", "Action": "s3:*", "NotResource": "arn:aws:s3:::secret"},),
+    ],
+    ids=["Deny", "NotResource"],
+)
+def test_a_listener_sees_only_its_account_and_no_denied_bucket(run, statements):
     async def story(web):
         root = Admin(web)
         pair = (await root.iam("CreateAccount", AccountName="tenant"))["AccessKey"]
@@ -97,7 +105,7 @@ def test_a_listener_sees_only_its_account_and_no_denied_bucket(run):
         other = await root.user("other", allow("s3:*", Resource="arn:aws:s3:::box"))
         assert (await other.web.ask("GET", "/", QUERY)).status == 403
         assert (await web.send(RawCall("GET", "/", QUERY))).status == 403
-        bob = await root.user("bob", LISTEN, deny("s3:*", Resource="arn:aws:s3:::secret"))
+        bob = await root.user("bob", *statements)
         async with (
             listening(bob.web) as (of_bob, task),
             listening(tenant) as (of_tenant, _),
