@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from heapq import heappush, heappushpop
 from typing import Annotated, Final, Literal, TypeAlias
+from unicodedata import normalize
 from urllib.parse import unquote_to_bytes
 from weakref import WeakValueDictionary
 
@@ -25,7 +26,7 @@ from objstore.s3.uris import encode_key
 from objstore.service.listing import scan_objects
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked", "key_contains"]
+__all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked", "folded", "key_contains"]
 
 _PAGE_ROWS: Final = 1000
 Order: TypeAlias = Literal["name", "newest", "largest"]
@@ -37,7 +38,7 @@ class SearchAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     bucket: str
     prefix: str = ""
     contains: str = ""
-    """Case-insensitive text to find in the part of the key after the prefix."""
+    """Text to find in the part of the key after the prefix. Case and Unicode normalization are ignored."""
     order: Order = "name"
     limit: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 200
     after: Annotated[str, msgspec.Meta(pattern=r"^(?:[0-9]{1,19}:[!-~]+)?$(?!\n)")] = ""
@@ -126,7 +127,7 @@ class ObjectSearch:
         """Scan a prefix. Raises `ConsoleError` if the caller may not list it."""
         bucket = await find_bucket(self._registry, asked.bucket)
         principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
-        prefix, word = asked.prefix.encode(), asked.contains.casefold()
+        prefix, word = asked.prefix.encode(), folded(asked.contains)
         best = Best(asked.order, asked.limit, asked.after)
         scanned = 0
         lock = self._running.setdefault(principal.caller.identity.access_key, asyncio.Lock())
@@ -138,9 +139,16 @@ class ObjectSearch:
         return Found(objects, scanned, best.found, best.bytes, best.cursor())
 
 
+def folded(text: str) -> str:
+    """Return a form of a text that depends neither on case nor on whether its accents are composed."""
+    if text.isascii():
+        return text.lower()
+    return normalize("NFC", normalize("NFD", text).casefold())
+
+
 def key_contains(key: bytes, start: int, word: str) -> bool:
-    """Return whether a key contains a case-folded word at or after the byte offset `start`."""
-    return not word or word in key[start:].decode("utf-8", "replace").casefold()
+    """Return whether a key contains a `folded` word at or after the byte offset `start`."""
+    return not word or word in folded(key[start:].decode("utf-8", "replace"))
 
 
 def _shown(row: ListRow) -> FoundObject:

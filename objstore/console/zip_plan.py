@@ -10,7 +10,7 @@ import msgspec
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.principal import AdminPrincipal, denial
-from objstore.console.object_search import key_contains
+from objstore.console.object_search import folded, key_contains
 from objstore.console.zip_stream import Entry, SafeNames
 from objstore.metadata.catalog import Catalog
 from objstore.model.encryption import EncryptionMode
@@ -129,7 +129,7 @@ class ZipPlanner:
             yield await self._find(principal, bucket, key.encode())
         for prefix in selection.folders:
             principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": prefix})
-            async for row in self._below(bucket, prefix.encode(), selection.contains.casefold()):
+            async for row in self._below(bucket, prefix.encode(), folded(selection.contains)):
                 if _is_folder_marker(row) or await self._may_read(principal, bucket, row.key):
                     yield row
                 else:

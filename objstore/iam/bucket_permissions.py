@@ -15,6 +15,7 @@ _ARN: Final = "arn:aws:s3:::"
 _READING: Final = (
     *("s3:ListBucket", "s3:ListBucketVersions", "s3:GetBucketLocation", "s3:GetBucketVersioning"),
     *("s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectTagging", "s3:GetObjectAttributes"),
+    "s3:GetObjectVersionTagging",  # Copying an earlier version reads its tags.
     "s3:GetObjectAcl",  # Flysystem reads the ACL before it copies or moves an object.
 )
 _WRITING: Final = (

@@ -107,6 +107,86 @@ def test_undo_and_restore_without_deleting_versions(visit, s3, bucket, prefix):
     assert content_of(s3, bucket, "home/plain") == b"new"
 
 
+def delete_all_rows(page):
+    control(page, "select.all").click()
+    control(page.locator(".selection"), "delete").click()
+    control(page, "undo").wait_for()
+
+
+@pytest.mark.parametrize("more", [[], ["s3:DeleteObjectVersion"]], ids=["copies", "markers"])
+@pytest.mark.parametrize(
+    ("key", "reason"),
+    [("doc", "deleted-again"), ("in/doc", "nothing"), ("doc", "superseded")],
+)
+def test_undo_counts_only_the_objects_that_came_back(visit, s3, bucket, more, key, reason):
+    enable_versioning(s3, bucket)
+    version = s3.put_object(Bucket=bucket, Key=key, Body=b"old")["VersionId"]
+    s3.put_object(Bucket=bucket, Key=f"{key}.bak", Body=b"untouched")
+    page = visit(f"browse/{bucket}/", READING + WRITING + more)
+    delete_all_rows(page)
+    if reason == "superseded":
+        s3.put_object(Bucket=bucket, Key=key, Body=b"newer")
+    else:
+        s3.delete_object(
+            Bucket=bucket, Key=key, **{"VersionId": version} if reason == "nothing" else {}
+        )
+    control(page, "undo").click()
+    message = TEXTS[f"restore.{reason}"]
+    wait_for_toast(page, "incomplete", done="1 object restored", count=1, message=message)
+    listed = s3.list_objects_v2(Bucket=bucket)["Contents"]
+    kept = {key: b"newer"} if reason == "superseded" else {}
+    found = {one["Key"]: content_of(s3, bucket, one["Key"]) for one in listed}
+    assert found == {f"{key}.bak": b"untouched", **kept}
+
+
+def test_restore_does_not_take_credit_for_a_newer_upload(go, s3, bucket):
+    enable_versioning(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="doc", Body=b"old")
+    s3.delete_object(Bucket=bucket, Key="doc")
+    page = go(f"browse/{bucket}/?deleted=1")
+    control(page, "restore").wait_for()
+    s3.put_object(Bucket=bucket, Key="doc", Body=b"newer")
+    control(page, "restore").click()
+    wait_for_toast(page, "restore.superseded")
+    assert content_of(s3, bucket, "doc") == b"newer"
+
+
+def test_undo_and_restore_offer_to_drop_tags_that_the_user_cannot_copy(visit, s3, bucket):
+    enable_versioning(s3, bucket)
+    for key in ("one", "two"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"tagged", Tagging="a=b")
+    s3.put_object(Bucket=bucket, Key="plain")
+    actions = ["s3:GetObject", "s3:GetObjectVersion", "s3:PutObject", "s3:DeleteObject"]
+    page = visit(f"browse/{bucket}/", actions)
+    delete_all_rows(page)
+    control(page, "undo").click()
+    dialog(page).get_by_text(text("restore.without-tags.many", count=2)).wait_for()
+    wait_for_rows(page, ["plain"])
+    finish(page, "restore.without-tags")
+    wait_for_toast(page, "undone", count=3)
+    assert page.locator(".toast.bad").count() == 0
+    assert content_of(s3, bucket, "two") == b"tagged"
+
+    s3.put_object(Bucket=bucket, Key="one", Body=b"again", Tagging="a=b")
+    s3.delete_object(Bucket=bucket, Key="one")
+    control(page, "deleted.show").click()
+    control(page, "restore").click()
+    dialog(page).get_by_text(text("restore.without-tags.about")).wait_for()
+    finish(page, "restore.without-tags")
+    assert content_of(s3, bucket, "one") == b"again"
+
+
+def test_the_search_finds_decomposed_names_and_says_that_it_omits_deleted_objects(go, s3, bucket):
+    enable_versioning(s3, bucket)
+    for key in ("my-e\u0301cole", "old-\u00e9cole"):
+        s3.put_object(Bucket=bucket, Key=key)
+    s3.delete_object(Bucket=bucket, Key="old-\u00e9cole")
+    page = go(f"browse/{bucket}/?deleted=1&find=%C3%A9cole")
+    control(page, "search-everywhere").click()
+    page.get_by_text(text("search.omits-deleted")).wait_for()
+    wait_for_rows(page, ["my-e\u0301cole"])
+
+
 def test_a_version_is_restored_without_its_tags_only_on_request(visit, s3, bucket):
     enable_versioning(s3, bucket)
     s3.put_object(Bucket=bucket, Key="doc", Body=b"old", Tagging="a=b")

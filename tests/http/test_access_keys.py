@@ -319,6 +319,7 @@ def test_the_permissions_of_one_bucket(run):
             ("GET", "/box", [("uploads", "")], [], 200),
             ("GET", "/box/k", [("acl", "")], [], 200),
             ("GET", "/box/k", [("attributes", "")], [("x-amz-object-attributes", "ETag")], 200),
+            ("GET", "/box/k", [("tagging", ""), ("versionId", "null")], [], 200),
             ("DELETE", "/box/k", [("tagging", "")], [], 204),
             ("PUT", "/box/k", [], [("x-amz-acl", "private")], 200),
             ("PUT", "/box/k", [], [("x-amz-acl", "public-read")], 403),

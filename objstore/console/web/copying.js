@@ -41,6 +41,9 @@ export async function copyObject(source, target, { mayReplace = true, dropsTags 
   }
 }
 
+/** @param {unknown} error from `copyObject` */
+export const areTagsDenied = (error) => error instanceof RequestError && error.code === "TagsDenied";
+
 /**
  * Rename an object atomically, without overwriting another. Returns false if the caller should copy and delete it instead, which
  * is possible in more buckets and explains a denial.

@@ -108,6 +108,7 @@ export class IncompleteError extends Error {
         : t("incomplete.done", { done });
     const kept = locked.length ? ` ${t("incomplete.locked", { count: locked.length, name: quoted(locked[0].key) })}` : "";
     super(summary + kept);
+    this.failures = failures;
     this.markers = markers;
     this.hasLocked = locked.length > 0;
   }

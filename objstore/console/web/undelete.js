@@ -1,24 +1,30 @@
 // Brings back objects that a delete marker hides: by removing the marker, or else by copying the last version.
 
-import { copyObject } from "./copying.js";
+import { areTagsDenied, copyObject } from "./copying.js";
 import { listDeletedKeys, readRestore, startRestore } from "./data_services.js";
-import { deleteVersions, IncompleteError } from "./deletion.js";
+import { deleteVersions, IncompleteError, targetsOf } from "./deletion.js";
 import { isAllowed, mayListVersions, TO_COPY_VERSIONS } from "./permissions.js";
 import { isDenial, RequestError } from "./request.js";
-import { listVersions } from "./s3.js";
+import { BATCH_KEYS, deleteObjects, listObjects, listVersions } from "./s3.js";
 import { t } from "./texts.js";
 import { inTurn } from "./transfers/slots.js";
 
 /** @typedef {import("./s3.js").Target} Target */
 /** @typedef {"markers" | "copies"} Method */
+/** @typedef {import("./deletion.js").Selection} Selection */
+/** @typedef {import("./deletion.js").Failed} Failed */
+/** @typedef {{bucket: string, selection: Selection, markers: Target[], method: Method}} Deletion with the markers that it added */
 
 const POLL_MS = 200;
+
+/** @param {unknown} error */
+const isForbidden = (error) => error instanceof RequestError && error.code === "AccessDenied";
 
 /**
  * Return how the user can undo the deletion of a selection, or undefined if that is not possible.
  *
  * @param {string} bucket
- * @param {import("./deletion.js").Selection} selection
+ * @param {Selection} selection
  * @returns {Promise<Method | undefined>}
  */
 export async function undeleteMethod(bucket, { keys, folders }) {
@@ -49,19 +55,26 @@ async function lastContent(bucket, key) {
 }
 
 /**
- * Make the last content of a deleted key current again. A key that has been written since stays as it is.
+ * Make the last content of a deleted key current again, or throw the reason why it is not.
  *
  * @param {string} bucket
  * @param {string} key
  * @param {Method} method
+ * @param {{dropsTags?: boolean, marker?: string}} [how] with `marker`, no other delete marker may hide the content
  */
-export async function undelete(bucket, key, method) {
+export async function undelete(bucket, key, method, { dropsTags = false, marker } = {}) {
   const { version, markers } = await lastContent(bucket, key);
-  if (!markers.length) return;
-  if (method === "markers") return deleteVersions(bucket, markers);
+  if (!markers.length) throw new Error(t("restore.superseded"));
+  if (marker && markers.some((one) => one.version !== marker)) throw new Error(t("restore.deleted-again"));
+  if (method === "markers") {
+    await deleteVersions(bucket, markers);
+    if ((await lastContent(bucket, key)).markers.length) throw new Error(t("restore.deleted-again"));
+    return;
+  }
   try {
-    await copyObject({ bucket, key, version }, { bucket, key }, { mayReplace: false });
+    await copyObject({ bucket, key, version }, { bucket, key }, { mayReplace: false, dropsTags });
   } catch (error) {
+    if (error instanceof RequestError && error.status === 412) throw new Error(t("restore.superseded"));
     if (!isDenial(error) || !(await restoreOnServer(bucket, key).catch(() => false))) throw error;
   }
 }
@@ -85,15 +98,87 @@ async function restoreOnServer(bucket, key) {
 }
 
 /**
- * Undo a deletion. Copying continues past objects that are denied, and then throws `IncompleteError`.
+ * Return those of some keys that have a current object. A folder takes one request per 1,000 objects.
  *
  * @param {string} bucket
- * @param {Target[]} markers those that the deletion added
- * @param {Method} method
+ * @param {Selection} selection it covers the keys
+ * @param {Set<string>} wanted
  */
-export async function undoDeletion(bucket, markers, method) {
-  if (method === "markers") return deleteVersions(bucket, markers);
-  const results = await Promise.allSettled(markers.map(({ key }) => inTurn(() => undelete(bucket, key, method))));
-  const failures = results.flatMap((one, at) => (one.status === "rejected" ? [{ ...markers[at], error: one.reason }] : []));
+async function existingKeys(bucket, { keys, folders }, wanted) {
+  const found = new Set();
+  const readKey = async (/** @type {string} */ key) => {
+    const { objects } = await listObjects(bucket, { prefix: key, delimiter: "", limit: 1 });
+    if (objects[0]?.key === key) found.add(key);
+  };
+  await Promise.all(keys.map((key) => inTurn(() => readKey(key))));
+  for await (const page of targetsOf(bucket, { keys: [], folders }, false)) {
+    for (const { key } of page) if (wanted.has(key)) found.add(key);
+  }
+  return found;
+}
+
+/**
+ * Remove the delete markers of a deletion, and return the keys that this did not bring back.
+ * S3 reports success whatever a marker hides, so only a comparison of listings shows the result.
+ *
+ * @param {Deletion} deletion
+ * @returns {Promise<Failed[]>}
+ */
+async function removeMarkers({ bucket, selection, markers }) {
+  const wanted = new Set(markers.map(({ key }) => key));
+  const existing = () => existingKeys(bucket, selection, wanted);
+  const before = await existing().catch((error) => (isForbidden(error) ? null : Promise.reject(error)));
+  /** @type {Map<string, unknown>} */
+  const errors = new Map();
+  for (let at = 0; at < markers.length; at += BATCH_KEYS) {
+    const { failed } = await deleteObjects(bucket, markers.slice(at, at + BATCH_KEYS));
+    for (const { key, error } of failed) errors.set(key, error);
+  }
+  if (!before) throw errors.size ? [...errors.values()][0] : new Error(t("restore.unverified"));
+  const after = await existing();
+  const failures = markers
+    .filter(({ key }) => before.has(key) || !after.has(key))
+    .map(({ key }) => ({ key, error: before.has(key) ? new Error(t("restore.superseded")) : errors.get(key) }));
+  // The report gives the reason of the first failure only.
+  if (failures.length) failures[0].error ??= await whyStillDeleted(bucket, failures[0].key);
+  return failures;
+}
+
+/**
+ * @param {string} bucket
+ * @param {string} key
+ */
+const whyStillDeleted = (bucket, key) =>
+  lastContent(bucket, key).then(
+    () => new Error(t("restore.deleted-again")),
+    (error) => (isForbidden(error) ? new Error(t("restore.still-deleted")) : error),
+  );
+
+/**
+ * Copy the last versions of deleted keys, and return those that failed.
+ *
+ * @param {string} bucket
+ * @param {(Target & {error?: unknown})[]} markers tags are dropped where `error` says that they were denied
+ * @returns {Promise<Failed[]>}
+ */
+async function copyVersions(bucket, markers) {
+  const results = await Promise.allSettled(
+    markers.map(({ key, version, error }) =>
+      inTurn(() => undelete(bucket, key, "copies", { marker: version, dropsTags: areTagsDenied(error) })),
+    ),
+  );
+  return results.flatMap((one, at) => (one.status === "rejected" ? [{ ...markers[at], error: one.reason }] : []));
+}
+
+/**
+ * Undo a deletion, but no change by another client. It continues past objects that do not come back, and then throws
+ * `IncompleteError`.
+ *
+ * @param {Deletion} deletion
+ * @param {Failed[]} [again] the failures of an earlier attempt to copy, to retry without the tags that were denied
+ */
+export async function undoDeletion(deletion, again) {
+  const { bucket, markers, method } = deletion;
+  const failures = await (method === "markers" ? removeMarkers(deletion) : copyVersions(bucket, again ?? markers));
   if (failures.length) throw new IncompleteError(t("undone", { count: markers.length - failures.length }), failures);
 }

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import random
+from itertools import product
+from unicodedata import normalize
 
 import pytest
 
-from objstore.console.object_search import Best
+from objstore.console.object_search import Best, folded, key_contains
 
 
 @pytest.mark.parametrize(("order", "weight"), [("name", None), ("newest", 1), ("largest", 3)])
@@ -33,3 +35,21 @@ def test_the_best_are_those_that_sorting_everything_finds(order, weight) -> None
         after = best.cursor()
         assert best.found == 500
     assert pages == [expected[start : start + 125] for start in range(0, 500, 125)]
+
+
+@pytest.mark.parametrize(
+    ("name", "word", "is_found"),
+    [
+        ("l'école", "ÉCOLE", True),
+        ("한글.txt", "글", True),
+        ("Maße", "MASS", True),
+        ("café", "cafe", False),
+        ("한글.txt", "하", False),
+        ("other", "été", False),
+    ],
+)
+def test_a_match_does_not_depend_on_unicode_normalization(name, word, is_found) -> None:
+    for stored, typed in product(("NFC", "NFD"), repeat=2):
+        prefix = normalize(stored, "été/").encode()
+        key = prefix + normalize(stored, name).encode()
+        assert key_contains(key, len(prefix), folded(normalize(typed, word))) == is_found

@@ -10,9 +10,10 @@ import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
-import { undeleteMethod, undoDeletion } from "../undelete.js";
+import { undeleteMethod } from "../undelete.js";
 import { useBypass } from "./bypass.js";
 import { folderOf, isFinal, Kept, readRecovery } from "./recovery.js";
+import { undo } from "./restore.js";
 
 /** @typedef {import("../deletion.js").Selection} Selection */
 
@@ -54,27 +55,18 @@ export async function removeObjects(bucket, selection, changed, { withVersions =
  */
 async function removeWithUndo(bucket, selection, changed, method) {
   const report = say(t("deleting"), { isRunning: true });
-  const undo = (/** @type {import("../s3.js").Target[]} */ markers) => ({
+  const offer = (/** @type {import("../s3.js").Target[]} */ markers) => ({
     label: t("undo"),
-    run: async () => {
-      const undone = say(t("undoing"), { isRunning: true });
-      try {
-        await undoDeletion(bucket, markers, method);
-        undone(t("undone", { count: markers.length }));
-      } catch (error) {
-        undone(explain(error), { isError: true });
-      }
-      changed();
-    },
+    run: () => void undo({ bucket, selection, markers, method }, changed),
   });
   try {
     const { count, markers } = await deleteSelection(bucket, selection, {
       onProgress: (done) => report(t("deleting.count", { count: done }), { isRunning: true }),
     });
-    report(t("deleted", { count }), { action: undo(markers) });
+    report(t("deleted", { count }), { action: offer(markers) });
   } catch (error) {
     const markers = error instanceof IncompleteError ? error.markers : [];
-    report(explain(error), { isError: true, action: markers.length ? undo(markers) : undefined });
+    report(explain(error), { isError: true, action: markers.length ? offer(markers) : undefined });
   }
   changed();
 }

@@ -116,6 +116,7 @@ export function Page({ place }) {
   useEffect(() => setLimit(PAGE_ROWS), question);
   const can = useAllowed(bucket, { prefix: folder }, OBJECT_ACTIONS);
   const mayWrite = can("s3:PutObject");
+  const hasVersions = useHasVersions(bucket, folder);
   const mayCreateFolder = useAllowed(bucket, { key: `${folder}*/` }, ["s3:PutObject"])("s3:PutObject");
   const name = folder ? folder.split("/").at(-2) || "/" : bucket;
   const isNowhere = loaded.error instanceof RequestError && loaded.error.code === "NoSuchBucket";
@@ -144,7 +145,8 @@ export function Page({ place }) {
       !folder && !isNowhere && h(BucketLinks, { bucket }),
       mayWrite && h(UploadMenu, { bucket, folder }),
     ),
-    !isAbsent && h(Toolbar, { place, reload: loaded.reload }),
+    !isAbsent && h(Toolbar, { place, hasVersions, reload: loaded.reload }),
+    !isAbsent && query.has && hasVersions && h("p", { class: "search-further quiet" }, t("search.omits-deleted")),
     !isAbsent && query.find && !isBare && h("p", { class: "search-further" }, h(SearchLink, { place })),
     isClosed
       ? h(Unlisted, { bucket, folder, mayWrite, key: folder })
@@ -187,10 +189,9 @@ function useHasVersions(bucket, folder) {
   return useLoaded(load, [bucket, folder]).data ?? false;
 }
 
-/** @param {{place: Place, reload: () => Promise<void>}} props */
-function Toolbar({ place, reload }) {
+/** @param {{place: Place, hasVersions: boolean, reload: () => Promise<void>}} props */
+function Toolbar({ place, hasVersions, reload }) {
   const { bucket, key: folder, query } = place;
-  const hasVersions = useHasVersions(bucket, folder);
   const recovery = useRecovery(bucket, folder);
   const to = (/** @type {Record<string, string | undefined>} */ change) =>
     href("browse", bucket, folder, { ...query, after: undefined, ...change });

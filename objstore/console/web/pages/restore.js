@@ -1,6 +1,7 @@
-// Restores of one object. A copy is reversible only while versioning is enabled; otherwise it replaces the null version.
+// Restores of one object, and Undo. A copy is reversible only while versioning is enabled; otherwise it replaces the null version.
 
-import { copyObject } from "../copying.js";
+import { areTagsDenied, copyObject } from "../copying.js";
+import { IncompleteError } from "../deletion.js";
 import { baseName, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
@@ -8,11 +9,12 @@ import { confirm } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
 import { TO_COPY_VERSIONS } from "../permissions.js";
 import { h } from "../preact.js";
-import { RequestError } from "../request.js";
 import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
-import { undelete, undeleteMethod } from "../undelete.js";
+import { undelete, undeleteMethod, undoDeletion } from "../undelete.js";
 import { folderOf, isFinal, Kept, readRecovery } from "./recovery.js";
+
+/** @typedef {import("../deletion.js").Failed} Failed */
 
 /**
  * Restore a version immediately if that is reversible, and ask first otherwise.
@@ -38,28 +40,47 @@ async function confirmRestore(bucket, key, run) {
 }
 
 /**
- * Make an old version current again, and report the result. If the user cannot copy its tags, ask whether to drop them.
+ * Run a restore and report the result. If the user cannot copy tags, ask whether to run it again without them.
+ *
+ * @param {(failures?: Failed[]) => Promise<unknown>} restore gets the failures of the first attempt if it should drop tags
+ * @param {{key: string, done: string, changed: () => unknown}} about
+ *   `key` is the object, unless the restore throws `IncompleteError`
+ */
+async function runRestore(restore, { key, done, changed }) {
+  const report = say(t("undoing"), { isRunning: true });
+  const attempt = async (/** @type {Failed[] | undefined} */ earlier) => {
+    try {
+      await restore(earlier);
+      report(done);
+    } catch (error) {
+      report(explain(error), { isError: true });
+      const failures = error instanceof IncompleteError ? error.failures : [{ key, error }];
+      const tagged = failures.filter((one) => areTagsDenied(one.error));
+      if (!earlier && tagged.length) {
+        const values = { name: quoted(tagged[0].key), count: tagged.length };
+        const about = t(tagged.length > 1 ? "restore.without-tags.many" : "restore.without-tags.about", values);
+        confirm({ title: t("version.restore"), about, action: t("restore.without-tags"), run: () => attempt(failures) });
+      }
+    }
+    await changed();
+  };
+  await attempt(undefined);
+}
+
+/** @param {string} key */
+const restored = (key) => t("restored", { name: quoted(baseName(key)) });
+
+/**
+ * Make an old version current again, and report the result.
  *
  * @param {string} bucket
  * @param {import("../s3.js").Entry} entry
  * @param {() => Promise<unknown>} changed
  */
 export function restoreVersion(bucket, { key, version }, changed) {
-  const copy = async (dropsTags = false) => {
-    const report = say(t("undoing"), { isRunning: true });
-    try {
-      await copyObject({ bucket, key, version }, { bucket, key }, { dropsTags });
-      report(t("restored", { name: quoted(baseName(key)) }));
-    } catch (error) {
-      report(explain(error), { isError: true });
-      if (!dropsTags && error instanceof RequestError && error.code === "TagsDenied") {
-        const about = t("restore.without-tags.about", { name: quoted(key) });
-        confirm({ title: t("version.restore"), about, action: t("restore.without-tags"), run: () => copy(true) });
-      }
-    }
-    await changed();
-  };
-  return confirmRestore(bucket, key, () => copy());
+  const copy = (/** @type {Failed[] | undefined} */ earlier) =>
+    copyObject({ bucket, key, version }, { bucket, key }, { dropsTags: Boolean(earlier) });
+  return confirmRestore(bucket, key, () => runRestore(copy, { key, done: restored(key), changed }));
 }
 
 /**
@@ -72,15 +93,24 @@ export function restoreVersion(bucket, { key, version }, changed) {
 export async function restoreDeleted(bucket, key, changed) {
   try {
     const method = (await undeleteMethod(bucket, { keys: [key], folders: [] })) ?? "copies";
-    const run = async () => {
-      await undelete(bucket, key, method);
-      say(t("restored", { name: quoted(baseName(key)) }));
-      await changed();
-    };
+    const restore = (/** @type {Failed[] | undefined} */ earlier) =>
+      undelete(bucket, key, method, { dropsTags: Boolean(earlier) });
+    const run = () => runRestore(restore, { key, done: restored(key), changed });
     await (method === "markers" ? run() : confirmRestore(bucket, key, run));
   } catch (error) {
     say(explain(error), { isError: true });
   }
+}
+
+/**
+ * Undo a deletion, and report the result.
+ *
+ * @param {import("../undelete.js").Deletion} deletion
+ * @param {() => unknown} changed
+ */
+export function undo(deletion, changed) {
+  const done = t("undone", { count: deletion.markers.length });
+  return runRestore((earlier) => undoDeletion(deletion, earlier), { key: "", done, changed });
 }
 
 /** @param {import("../permissions.js").Can} can */
