@@ -13,7 +13,7 @@ import { inTurn } from "./transfers/slots.js";
 /** @typedef {"markers" | "copies"} Method */
 /** @typedef {import("./deletion.js").Selection} Selection */
 /** @typedef {import("./deletion.js").Failed} Failed */
-/** @typedef {{bucket: string, selection: Selection, markers: Target[], method: Method}} Deletion with the markers that it added */
+/** @typedef {{bucket: string, selection: Selection, markers: Target[], method: Method}} Deletion and the markers it added */
 
 const POLL_MS = 200;
 

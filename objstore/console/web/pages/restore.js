@@ -1,4 +1,4 @@
-// Restores of one object, and Undo. A copy is reversible only while versioning is enabled; otherwise it replaces the null version.
+// Undo, and restores of one object. A copy is reversible only with versioning enabled; otherwise it replaces the null version.
 
 import { areTagsDenied, copyObject } from "../copying.js";
 import { IncompleteError } from "../deletion.js";
