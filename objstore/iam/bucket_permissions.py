@@ -14,9 +14,7 @@ __all__ = ["bucket_of", "bucket_permissions", "earlier_presets"]
 _ARN: Final = "arn:aws:s3:::"
 _READING: Final = (
     *("s3:ListBucket", "s3:ListBucketVersions", "s3:GetBucketLocation", "s3:GetBucketVersioning"),
-    *("s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectTagging", "s3:GetObjectAttributes"),
-    "s3:GetObjectVersionTagging",  # Copying an earlier version reads its tags.
-    "s3:GetObjectAcl",  # Flysystem reads the ACL before it copies or moves an object.
+    "s3:GetObject*",  # Clients also read the tags and the ACL of an object or version before they copy it.
 )
 _WRITING: Final = (
     *("s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject", "s3:AbortMultipartUpload"),

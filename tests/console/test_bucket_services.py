@@ -212,6 +212,13 @@ def test_replication(go, console, s3, bucket):
 
     stored = s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
     (rule,) = stored["Rules"]
+    rule["DeleteMarkerReplication"] = {"Status": "Enabled"}
+    s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=stored)
+    choose(go(f"browse/{bucket}/"), "a", "delete")
+    s3.get_waiter("object_not_exists").wait(Bucket=copy, Key="a", WaiterConfig={"Delay": 1})
+    control(page, "undo").click()
+    s3.get_waiter("object_exists").wait(Bucket=copy, Key="a", WaiterConfig={"Delay": 1})
+
     rule["Filter"] = {"And": {"Prefix": "old/", "Tags": [{"Key": "k", "Value": "v"}]}}
     rule["DeleteMarkerReplication"] = {"Status": "Disabled"}
     rule["Destination"]["StorageClass"] = "STANDARD_IA"

@@ -176,6 +176,38 @@ def test_undo_and_restore_offer_to_drop_tags_that_the_user_cannot_copy(visit, s3
     assert content_of(s3, bucket, "one") == b"again"
 
 
+def test_undo_asks_before_it_drops_an_acl(visit, s3, bucket):
+    enable_versioning(s3, bucket)
+    rules = {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=rules)
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_object(Bucket=bucket, Key="doc", Body=b"public", ACL="public-read")
+    page = visit(f"browse/{bucket}/", ["s3:GetObject*", *WRITING])
+    delete_all_rows(page)
+    control(page, "undo").click()
+    dialog(page).get_by_text(text("restore.without-acl.about")).wait_for()
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+    finish(page, "restore.without-acl")
+    wait_for_toast(page, "undone", count=1)
+    assert len(s3.get_object_acl(Bucket=bucket, Key="doc")["Grants"]) == 1
+
+
+@pytest.mark.parametrize("more", [[], ["s3:DeleteObjectVersion"]], ids=["copies", "markers"])
+def test_undo_can_be_retried_after_a_lost_connection(visit, s3, bucket, more):
+    enable_versioning(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="doc", Body=b"doc")
+    page = visit(f"browse/{bucket}/", READING + WRITING + more)
+    delete_all_rows(page)
+    page.route("**/s3/**", lambda route: route.abort())
+    control(page, "undo").click()
+    retry = control(page.locator(".toast.bad"), "retry")
+    retry.wait_for()
+    page.unroute("**/s3/**")
+    retry.click()
+    wait_for_toast(page, "undone", count=1)
+    assert content_of(s3, bucket, "doc") == b"doc"
+
+
 def test_the_search_finds_decomposed_names_and_says_that_it_omits_deleted_objects(go, s3, bucket):
     enable_versioning(s3, bucket)
     for key in ("my-e\u0301cole", "old-\u00e9cole"):

@@ -6,7 +6,10 @@ import { address, headObject, readGrants } from "./s3.js";
 import { t } from "./texts.js";
 
 /** @typedef {{bucket: string, key: string, version?: string}} Location */
+/** @typedef {"tags" | "acl"} Part what a copy can do without */
 
+/** @type {Record<string, Part>} */
+const DENIED_PARTS = { TagsDenied: "tags", AclDenied: "acl" };
 const KEPT_HEADERS = [
   "x-amz-storage-class",
   "x-amz-website-redirect-location",
@@ -20,15 +23,15 @@ const KEPT_HEADERS = [
  *
  * @param {Location} source
  * @param {Location} target
- * @param {{mayReplace?: boolean, dropsTags?: boolean}} [how]
+ * @param {{mayReplace?: boolean, drops?: Part}} [how]
  */
-export async function copyObject(source, target, { mayReplace = true, dropsTags = false } = {}) {
+export async function copyObject(source, target, { mayReplace = true, drops } = {}) {
   const version = source.version ? `?versionId=${encodeURIComponent(source.version)}` : "";
-  const grants = source.bucket === target.bucket ? await grantHeaders(source) : {};
+  const grants = source.bucket === target.bucket && drops !== "acl" ? await grantHeaders(source) : {};
   /** @type {Record<string, string>} */
   const headers = { ...grants, "x-amz-copy-source": `/${source.bucket}/${encodeURIComponent(source.key)}${version}` };
   if (!mayReplace) headers["If-None-Match"] = "*";
-  if (dropsTags) headers["x-amz-tagging-directive"] = "REPLACE";
+  if (drops === "tags") headers["x-amz-tagging-directive"] = "REPLACE";
   try {
     for (const [name, value] of await headObject(source.bucket, source.key, source.version)) {
       if (KEPT_HEADERS.includes(name)) headers[name] = value;
@@ -41,8 +44,13 @@ export async function copyObject(source, target, { mayReplace = true, dropsTags 
   }
 }
 
-/** @param {unknown} error from `copyObject` */
-export const areTagsDenied = (error) => error instanceof RequestError && error.code === "TagsDenied";
+/**
+ * Return the part of an object that the user may not copy.
+ *
+ * @param {unknown} error from `copyObject`
+ * @returns {Part | undefined}
+ */
+export const deniedPart = (error) => (error instanceof RequestError ? DENIED_PARTS[error.code] : undefined);
 
 /**
  * Rename an object atomically, without overwriting another. Returns false if the caller should copy and delete it instead, which
@@ -102,7 +110,9 @@ async function explainDenial(source, target, hasGrants) {
   const answers = await mayI(questions);
   const missing = questions.filter((_, index) => !answers[index]);
   if (!missing.length) return undefined;
-  if (required.includes(missing[0])) return { code: "CopyDenied", message: t("error.needs", { action: missing[0].action }) };
-  const actions = missing.map(({ action }) => action).join(", ");
+  const { action } = missing[0];
+  const code = action === "s3:PutObjectAcl" ? "AclDenied" : "CopyDenied";
+  if (required.includes(missing[0])) return { code, message: t("error.needs", { action }) };
+  const actions = missing.map((one) => one.action).join(", ");
   return { code: "TagsDenied", message: t("copy.needs-tagging", { actions }) };
 }

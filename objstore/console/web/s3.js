@@ -251,6 +251,17 @@ export async function readVersioning(bucket, signal) {
 export const versioningOf = (bucket, signal) => readVersioning(bucket, signal).catch(() => /** @type {const} */ ("Unknown"));
 
 /**
+ * Return whether a rule replicates delete markers. It is false if the bucket has no rules, or the user cannot read them.
+ *
+ * @param {string} bucket
+ */
+export const replicatesMarkers = (bucket) =>
+  send({ method: "GET", path: address(bucket, "", { replication: "" }) }).then(
+    (response) => all(xmlOf(response), "DeleteMarkerReplication").some((node) => text(node, "Status") === "Enabled"),
+    () => false,
+  );
+
+/**
  * @param {string} bucket
  * @param {string} key
  * @param {string} [version]

@@ -1,11 +1,11 @@
 // Brings back objects that a delete marker hides: by removing the marker, or else by copying the last version.
 
-import { areTagsDenied, copyObject } from "./copying.js";
+import { copyObject, deniedPart } from "./copying.js";
 import { listDeletedKeys, readRestore, startRestore } from "./data_services.js";
 import { deleteVersions, IncompleteError, targetsOf } from "./deletion.js";
 import { isAllowed, mayListVersions, TO_COPY_VERSIONS } from "./permissions.js";
 import { isDenial, RequestError } from "./request.js";
-import { BATCH_KEYS, deleteObjects, listObjects, listVersions } from "./s3.js";
+import { BATCH_KEYS, deleteObjects, listObjects, listVersions, replicatesMarkers } from "./s3.js";
 import { t } from "./texts.js";
 import { inTurn } from "./transfers/slots.js";
 
@@ -22,6 +22,7 @@ const isForbidden = (error) => error instanceof RequestError && error.code === "
 
 /**
  * Return how the user can undo the deletion of a selection, or undefined if that is not possible.
+ * A replica keeps its delete marker when the source's is removed, but it receives a copy.
  *
  * @param {string} bucket
  * @param {Selection} selection
@@ -29,9 +30,11 @@ const isForbidden = (error) => error instanceof RequestError && error.code === "
  */
 export async function undeleteMethod(bucket, { keys, folders }) {
   const scopes = [...keys.map((key) => ({ key })), ...folders.map((prefix) => ({ prefix }))];
-  if (await isAllowed(bucket, scopes, ["s3:DeleteObjectVersion"])) return "markers";
+  const mayRemove = await isAllowed(bucket, scopes, ["s3:DeleteObjectVersion"]);
+  if (mayRemove && !(await replicatesMarkers(bucket))) return "markers";
   const mayCopy = (await isAllowed(bucket, scopes, TO_COPY_VERSIONS)) && (await mayListVersions(bucket, keys[0] ?? folders[0]));
-  return mayCopy ? "copies" : undefined;
+  if (mayCopy) return "copies";
+  return mayRemove ? "markers" : undefined;
 }
 
 /**
@@ -60,9 +63,9 @@ async function lastContent(bucket, key) {
  * @param {string} bucket
  * @param {string} key
  * @param {Method} method
- * @param {{dropsTags?: boolean, marker?: string}} [how] with `marker`, no other delete marker may hide the content
+ * @param {{drops?: import("./copying.js").Part, marker?: string}} [how] with `marker`, no other delete marker may hide the content
  */
-export async function undelete(bucket, key, method, { dropsTags = false, marker } = {}) {
+export async function undelete(bucket, key, method, { drops, marker } = {}) {
   const { version, markers } = await lastContent(bucket, key);
   if (!markers.length) throw new Error(t("restore.superseded"));
   if (marker && markers.some((one) => one.version !== marker)) throw new Error(t("restore.deleted-again"));
@@ -72,10 +75,11 @@ export async function undelete(bucket, key, method, { dropsTags = false, marker 
     return;
   }
   try {
-    await copyObject({ bucket, key, version }, { bucket, key }, { mayReplace: false, dropsTags });
+    await copyObject({ bucket, key, version }, { bucket, key }, { mayReplace: false, drops });
   } catch (error) {
     if (error instanceof RequestError && error.status === 412) throw new Error(t("restore.superseded"));
-    if (!isDenial(error) || !(await restoreOnServer(bucket, key).catch(() => false))) throw error;
+    if (!isDenial(error) || deniedPart(error) === "acl") throw error;
+    if (!(await restoreOnServer(bucket, key).catch(() => false))) throw error;
   }
 }
 
@@ -158,13 +162,13 @@ const whyStillDeleted = (bucket, key) =>
  * Copy the last versions of deleted keys, and return those that failed.
  *
  * @param {string} bucket
- * @param {(Target & {error?: unknown})[]} markers tags are dropped where `error` says that they were denied
+ * @param {(Target & {error?: unknown})[]} markers a copy drops the part that `error` says was denied
  * @returns {Promise<Failed[]>}
  */
 async function copyVersions(bucket, markers) {
   const results = await Promise.allSettled(
     markers.map(({ key, version, error }) =>
-      inTurn(() => undelete(bucket, key, "copies", { marker: version, dropsTags: areTagsDenied(error) })),
+      inTurn(() => undelete(bucket, key, "copies", { marker: version, drops: deniedPart(error) })),
     ),
   );
   return results.flatMap((one, at) => (one.status === "rejected" ? [{ ...markers[at], error: one.reason }] : []));
@@ -175,7 +179,7 @@ async function copyVersions(bucket, markers) {
  * `IncompleteError`.
  *
  * @param {Deletion} deletion
- * @param {Failed[]} [again] the failures of an earlier attempt to copy, to retry without the tags that were denied
+ * @param {Failed[]} [again] the failures of an earlier attempt to copy, to retry without the parts that were denied
  */
 export async function undoDeletion(deletion, again) {
   const { bucket, markers, method } = deletion;
