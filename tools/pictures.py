@@ -37,7 +37,7 @@ WIDTH = 1280
 Picture = tuple[str, str, str, str, int]
 """File name, color scheme, route, a text that appears when the page is ready, and height."""
 OF_A_STORE: tuple[Picture, ...] = (
-    ("console-overview.png", "light", "#/overview", "Raw capacity", 900),
+    ("console-overview.png", "light", "#/overview", "Total on the drives", 900),
     ("console-objects.png", "light", "#/browse/photos", "hills.png", 800),
     ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites", 800),
 )

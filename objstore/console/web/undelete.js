@@ -63,7 +63,8 @@ async function lastContent(bucket, key) {
  * @param {string} bucket
  * @param {string} key
  * @param {Method} method
- * @param {{drops?: import("./copying.js").Part, marker?: string}} [how] with `marker`, no other delete marker may hide the content
+ * @param {{drops?: import("./copying.js").Part, marker?: string}} [how]
+ *   with `marker`, no other delete marker may hide the content
  */
 export async function undelete(bucket, key, method, { drops, marker } = {}) {
   const { version, markers } = await lastContent(bucket, key);
