@@ -39,13 +39,12 @@ _NOT_FORWARDED: Final = frozenset(
     {
         *(b"authorization", b"cookie", b"host", b"origin", b"x-objstore-console"),
         *(b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"),
-        *(b"accept-encoding", b"cache-control", b"pragma"),
+        *(b"accept-encoding", b"pragma"),
     }
 )
-"""Request headers that S3 would misinterpret or must not see.
-
-A browser adds `Cache-Control` to a conditional request, and to all while its cache is disabled. S3 would store it.
-"""
+"""Request headers that S3 would misinterpret or must not see."""
+_OF_BROWSER: Final = frozenset({(b"cache-control", b"no-cache"), (b"cache-control", b"max-age=0")})
+"""A browser adds one of these to a conditional request, and to all while its cache is disabled. S3 would store it."""
 _OBJECT: Final = b"object="
 _READS: Final = frozenset({"GET", "HEAD"})
 _REPLACED: Final = frozenset(
@@ -83,7 +82,11 @@ class S3Route:
 
 def s3_scope(scope: Scope) -> Scope:
     """Return a request below a mount as a path-style S3 request, with the key exactly as it was sent."""
-    headers = [pair for pair in scope["headers"] if pair[0] not in _NOT_FORWARDED]
+    headers = [
+        (name, value)
+        for name, value in scope["headers"]
+        if name not in _NOT_FORWARDED and (name, value) not in _OF_BROWSER
+    ]
     path = scope["path"].removeprefix(scope["root_path"])
     query = scope["query_string"]
     if path == "/_":
