@@ -193,6 +193,8 @@ def test_a_user_manages_own_keys_once_allowed(go, stranger, console, s3, bucket)
     stranger.get_by_text("Used by this session").wait_for()
     stranger.get_by_role("button", name="Create access key").click()
     dialog = stranger.get_by_role("dialog")
+    dialog.get_by_role("button", name="Create").click()
+    stranger.get_by_role("dialog", name="Create access key").wait_for(state="detached")
     second = dialog.locator(".secret code").first.inner_text()
     dialog.get_by_role("button", name="Close").first.click()
 

@@ -22,6 +22,7 @@ from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.job import Job
 from objstore.membership.control.etcd_members import EtcdMembersJob
 from objstore.model.errors import ObjstoreError
+from objstore.observability.live_trace import LiveTrace
 from objstore.server.backends.cluster import open_cluster
 from objstore.server.backends.multidrive import open_multidrive
 from objstore.server.backends.single import open_single
@@ -120,6 +121,7 @@ class Machine(Host):
         await process.start(backend.rings.follow, renew)
         denials = SimpleNamespace(gather=None, rejected=SimpleNamespace(gather=None))
         gateway = SimpleNamespace(registry=SimpleNamespace(scan=_no_buckets), refused=denials)
+        gateway.instruments = SimpleNamespace(live=LiveTrace(backend.peers.address))
         backend.serve_peers(SimpleNamespace(gateway=gateway, readiness=self.readiness))
         self.readiness.tasks.restarts_max = inf
         self.rebalancer = rebalancer = RebalancerModel(self.contents, backend.rings, self._chance)
