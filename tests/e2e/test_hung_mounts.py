@@ -99,6 +99,11 @@ def has_begun_to_exit(pid):
     return True
 
 
+def accepts_etcd_writes(report):
+    """If the hung drive had etcd's leader, etcd accepts no writes until it has elected another one."""
+    return all(problem["text"] != "some writes fail (etcd)" for problem in report["problems"])
+
+
 def live_through_hangs(cluster, mount, directories):
     """Take node 0 through a hang in service, at a shutdown and at a start. `directories` are its data directories."""
     others = [one for one in directories if not one.is_relative_to(mount.point)]
@@ -107,7 +112,8 @@ def live_through_hangs(cluster, mount, directories):
         bodies |= write(cluster, "in-service")
         wait_for_offline_drives(cluster, 1)
         check_all(cluster, bodies)
-        assert cluster.admin(0, "health")["health"] in {"degraded", "healing"}
+        report = wait_until(lambda: cluster.admin(0, "health"), accept=accepts_etcd_writes)
+        assert report["health"] in {"degraded", "healing"}, report["problems"]
         stopped = cluster.processes[0]
         stopped.send_signal(signal.SIGTERM)
         wait_until(lambda: has_begun_to_exit(stopped.pid), cluster.log_tails)

@@ -26,7 +26,7 @@ from objstore.metadata.nodes.replication_status import (
     led_holders,
 )
 from objstore.metadata.replicas.host import ReplicaHost
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
 from objstore.model.objects import Extent
 from objstore.placement import METADATA_PARTITIONS
@@ -163,15 +163,25 @@ class ClusterSurvey:
 
 
 async def _control_error(control: ControlStore) -> str:
-    """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
-    try:
+    """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space.
+
+    The write is repeated, because etcd fails the writes that are in progress when it loses a member or elects a leader.
+    """
+    message = "etcd does not respond"
+    with suppress(TimeoutError):
         async with asyncio.timeout(_PROBE_S):
-            await control.put(HEALTH_PROBE_KEY, b"", expected_revision=1)
-    except TimeoutError:
-        return "etcd does not respond"
-    except ObjstoreError as error:
-        return error.message
-    return ""
+            while True:
+                try:
+                    await control.put(HEALTH_PROBE_KEY, b"", expected_revision=1)
+                except ObjstoreError as error:
+                    message = error.message
+                    # The subclasses name lasting causes, such as a full etcd.
+                    if type(error) is not Unavailable:
+                        break
+                else:
+                    return ""
+                await asyncio.sleep(_RETRY_S)
+    return message
 
 
 def led_in(statuses: Mapping[NodeId, ReplicationStatus]) -> _Led:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
 from msgspec.structs import replace
 
 from objstore.cluster.nodes import REMOVED, record_node
@@ -12,6 +13,7 @@ from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.membership.health.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
+from objstore.model.errors import StorageFull, Unavailable
 from objstore.placement import METADATA_PARTITIONS
 from objstore.replication.publishing import publish_ring
 from tests.unit.membership.conftest import addresses
@@ -43,6 +45,30 @@ def test_a_leadership_transfer_is_not_reported_as_a_failure(play):
             control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed=addresses(3))
         )
         assert (await survey(control, unreported=[7, 8])).voters == (await survey(control)).voters
+
+    play(scenario, 3)
+
+
+@pytest.mark.parametrize(
+    ("errors", "expected"),
+    [
+        ([Unavailable("connection lost"), Unavailable("another leader")], ""),
+        ([Unavailable("another leader"), StorageFull("full")], "full"),
+        ([Unavailable("no quorum")] * 1000, "no quorum"),
+    ],
+    ids=["election", "full", "outage"],
+)
+def test_only_a_lasting_failure_of_etcd_is_reported(play, monkeypatch, errors, expected):
+    async def scenario(control):
+        remaining, put = list(errors), control.put
+
+        async def failing_put(*arguments, **options):
+            if remaining:
+                raise remaining.pop(0)
+            return await put(*arguments, **options)
+
+        monkeypatch.setattr(control, "put", failing_put)
+        assert (await survey(control)).control_error == expected
 
     play(scenario, 3)
 
