@@ -21,12 +21,22 @@ from urllib.parse import SplitResult, urlsplit
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from objstore.iam.errors import InvalidInput, QueryRefusal
 from objstore.lazy_imports import jwt
 from objstore.model.instant import MS_PER_SECOND, Instant
 
-__all__ = ["DISCOVERY", "Fetch", "IdpCommunicationError", "IssuerKeys", "issuer_name", "may_ask"]
+__all__ = [
+    "DISCOVERY",
+    "Fetch",
+    "IdpCommunicationError",
+    "IssuerKeys",
+    "KeyRequest",
+    "Published",
+    "issuer_name",
+    "may_ask",
+]
 
 Fetch = Callable[..., Awaitable[bytes]]
 """Returns the document at a URL, following no redirection. Raises `OSError` where there is none, within seconds."""
@@ -65,6 +75,10 @@ class _KeySet(msgspec.Struct):
     keys: list[Any]
 
 
+_KEY_SETS: Final = msgspec.json.Decoder(_KeySet)
+_NO_KEYS: Final = b'{"keys": []}'
+
+
 class _KeyUsage(msgspec.Struct):
     """The members of a JWK that say what it may verify (RFC 7517, section 4)."""
 
@@ -82,15 +96,28 @@ class _Key(NamedTuple):
     public_key: Any
 
 
-@dataclass(slots=True)
-class _Cache:
-    """One issuer's keys, and the outcome of the last fetch."""
+class KeyRequest(NamedTuple):
+    """For a provider in the settings (`is_configured`), `issuer` is the URL of its discovery document."""
 
-    keys: tuple[_Key, ...] = ()
+    issuer: str
+    is_configured: bool
+    now: Instant
+
+
+class Published(msgspec.Struct, frozen=True, kw_only=True):
+    """What an issuer has published, and the outcome of the last fetch."""
+
+    key_set: bytes = _NO_KEYS
+    userinfo_url: str = ""
     fetched_at: float = -inf
     tried_at: float = -inf
     error: str = ""
-    userinfo_url: str = ""
+
+
+@dataclass(slots=True)
+class _Cache:
+    published: Published = field(default_factory=Published)
+    keys: tuple[_Key, ...] = ()
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -102,6 +129,8 @@ class IssuerKeys:
         self._fetch = fetch
         self._key_hosts = key_hosts
         self._caches: defaultdict[tuple[str, bool], _Cache] = defaultdict(_Cache)
+        self.source: Callable[[KeyRequest], Awaitable[Published]] = self._download
+        """A worker replaces this with `refresh` of its main process."""
 
     async def has_signed(
         self, issuer: str, token: str, now: Instant, *, is_configured: bool = False
@@ -112,48 +141,53 @@ class IssuerKeys:
         """
         cache = self._caches[issuer, is_configured]
         # This includes a recent failed fetch: during an outage, tokens with a cached key do not wait for every retry.
-        if abs(now - cache.tried_at) < _REFRESH_MS and _verifies(cache, token, now):
+        if abs(now - cache.published.tried_at) < _REFRESH_MS and _verifies(cache, token, now):
             return True
-        async with cache.lock:
-            if not -_REFRESH_MS < now - cache.tried_at < _RETRY_MS:
-                await self._refresh(issuer, cache, now, is_configured=is_configured)
+        published = await self.refresh(KeyRequest(issuer, is_configured, now))
         if _verifies(cache, token, now):
             return True
-        if cache.error:
-            raise IdpCommunicationError(cache.error)
+        if published.error:
+            raise IdpCommunicationError(published.error)
         return False
 
     async def user_info(self, config_url: str, access_token: str) -> dict[str, Any]:
         """Return the UserInfo claims from a provider in the settings, after `has_signed`. Raises `OSError` or `ValueError`."""
-        url = self._caches[config_url, True].userinfo_url
+        url = self._caches[config_url, True].published.userinfo_url
         may_ask(url, config_url, None)
         document = await self._fetch(url, None, f"Bearer {access_token}")
         return msgspec.json.decode(document, type=dict[str, Any])
 
-    async def _refresh(
-        self, issuer: str, cache: _Cache, now: Instant, *, is_configured: bool
-    ) -> None:
+    async def refresh(self, request: KeyRequest) -> Published:
+        """Update the cache of an issuer, unless the last attempt is too recent, and return its content."""
+        cache = self._caches[request.issuer, request.is_configured]
+        async with cache.lock:
+            if not -_REFRESH_MS < request.now - cache.published.tried_at < _RETRY_MS:
+                published = await self.source(request)
+                cache.keys, cache.published = tuple(_usable(published.key_set)), published
+            return cache.published
+
+    async def _download(self, request: KeyRequest) -> Published:
+        issuer, is_configured, now = request
+        known = replace(self._caches[issuer, is_configured].published, tried_at=now)
         try:
             url = issuer if is_configured else issuer.rstrip("/") + DISCOVERY
             found = msgspec.json.decode(await self._fetch(url), type=_Discovery)
-            place, cache.userinfo_url = found.jwks_uri, found.userinfo_endpoint or ""
-            if may_ask(place, issuer, None if is_configured else self._key_hosts):
-                published = msgspec.json.decode(await self._fetch(place), type=_KeySet).keys
-                cache.keys, cache.fetched_at, cache.error = tuple(_usable(published)), now, ""
-            else:
-                cache.keys = ()
-                cache.error = f"The signing keys (JWKS) of {issuer} are on a host that is not listed in issuer_key_hosts."
+            known = replace(known, userinfo_url=found.userinfo_endpoint or "")
+            if may_ask(found.jwks_uri, issuer, None if is_configured else self._key_hosts):
+                key_set = await self._fetch(found.jwks_uri)
+                _KEY_SETS.decode(key_set)  # A malformed document must not replace the cached keys.
+                return replace(known, key_set=key_set, fetched_at=now, error="")
+            known = replace(known, key_set=_NO_KEYS)
+            problem = f"The signing keys (JWKS) of {issuer} are on a host that is not listed in issuer_key_hosts."
         except (OSError, ValueError, RecursionError) as error:
-            cause = str(error) or type(error).__name__
-            cache.error = f"Cannot fetch the keys of {issuer}: {cause}"
-        cache.tried_at = now
-        if cache.error:
-            _log.warning("issuer_keys_not_fetched", issuer=issuer, cause=cache.error)
+            problem = f"Cannot fetch the keys of {issuer}: {str(error) or type(error).__name__}"
+        _log.warning("issuer_keys_not_fetched", issuer=issuer, cause=problem)
+        return replace(known, error=problem)
 
 
-def _usable(published: list[Any]) -> Iterator[_Key]:
+def _usable(key_set: bytes) -> Iterator[_Key]:
     """Yield the signature keys of a key set. Others, such as Keycloak's encryption key, are skipped."""
-    for jwk in published:
+    for jwk in _KEY_SETS.decode(key_set).keys:
         try:
             usage = msgspec.convert(jwk, _KeyUsage)
             possible = _ALGORITHMS.get((usage.kty, usage.crv or None), ())
@@ -169,7 +203,7 @@ def _usable(published: list[Any]) -> Iterator[_Key]:
 
 def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
     """Return whether a cached key signed a token. A token without `kid` is tried with every key."""
-    if now - cache.fetched_at >= _OUTAGE_MS_MAX:
+    if now - cache.published.fetched_at >= _OUTAGE_MS_MAX:
         return False
     key_id = jwt.get_unverified_header(token).get("kid")
     verifier = jwt.PyJWS(options={"verify_signature": True, "enforce_minimum_key_length": True})

@@ -13,6 +13,7 @@ from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.server.workers.group import WorkerGroup
+from objstore.server.workers.issuer_keys import serve_issuer_keys
 from objstore.server.workers.messages import Assignment
 from objstore.server.workers.supervisor import WorkerSetup
 from objstore.server.workers.trace_polls import trace_workers
@@ -32,6 +33,7 @@ def make_workers(
     register_damage_reports(router, on_damage)
     router.register(DRIVE_FULL, on_drive_full)
     register_announcements(router, backend.writes)
+    serve_issuer_keys(router, gateway.issuer_keys)
     assignment = Assignment(
         backend.settings,
         backend.root_keys,

@@ -103,7 +103,15 @@ EVIDENCE = {
 TRACED = {"has_s3": True, "has_others": False, "is_errors_only": False, "seconds_min": 0.5}
 TRACE_POLL = {"watcher": "w", "selection": TRACED, "bytes_max": 9, "is_last": False}
 TRACE_BATCH = {"entries": [[7, b"{}"]], "dropped": 1, "has_more": True, "missing": {"a:1": "t"}}
+PUBLISHED = {
+    "key_set": b"{}",
+    "userinfo_url": "u",
+    "fetched_at": 7.0,
+    "tried_at": 9.0,
+    "error": "e",
+}
 ADDED = {
+    "worker.issuer_keys": (Method, [pack(["https://a", True, 9])], [pack(PUBLISHED)]),
     **dict.fromkeys(
         ("owner.trace", "trace.poll", "worker.trace"),
         (Method, [pack(TRACE_POLL)], [pack(TRACE_BATCH)]),

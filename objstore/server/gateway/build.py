@@ -30,10 +30,11 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys
-from objstore.config.settings import ListenSettings, Settings
+from objstore.config.settings import AccessSettings, ListenSettings, Settings
 from objstore.encryption.key_service import KeyService
 from objstore.iam.denials import DenialLog
 from objstore.iam.directory import Directory
+from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.root_rotation import open_rotation
 from objstore.iam.sealing import Sealer
@@ -50,6 +51,7 @@ from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
 from objstore.scheduling.memory import BUDGET
 from objstore.scheduling.ticket import Scheduler
 from objstore.server.gateway.instruments import Instruments, open_instruments
+from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.node_status import read_status
 from objstore.server.gateway.query_actions import Actions, open_ldap, query_actions
 from objstore.server.gateway.request_log import RequestLog
@@ -123,6 +125,7 @@ class Gateway(Struct, frozen=True):
     parts: GatewayParts
     instruments: Instruments
     ldap: LdapAccess
+    issuer_keys: IssuerKeys
     scheduler: Scheduler
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
@@ -207,7 +210,6 @@ class Gateway(Struct, frozen=True):
 def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     """Build a gateway; its threads end with the block."""
     settings = parts.settings
-    hash_pool = ThreadPool(_HASH_THREADS, "hash", lower_thread_priority)
     gate = FeatureGate(parts.control)
     scheduler = Scheduler(BUDGET.get(plan_memory(settings)))
     registry = _registry(parts, gate, scheduler)
@@ -215,31 +217,15 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.writes)
     catalog = CommandPipeline(parts.catalog, gate, parts.ids, parts.writes)
     keys = _keys(parts)
-    services = Services(
-        settings,
-        registry=registry,
-        catalog=catalog,
-        data=parts.data,
-        ids=parts.ids,
-        hash_pool=hash_pool,
-        directory=directory,
-        control=parts.control,
-        keys=keys,
-        metrics=parts.metrics,
-        targets=TargetRegistry(parts.control, directory.sealer),
-        clock=parts.clock,
-        quotas=quotas,
-        trusted_time=parts.trusted_time,
-        lost_data=parts.lost_data,
-        is_offline=parts.is_offline,
-    )
+    services = _services(parts, registry, catalog, directory, keys, quotas)
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
     recorder = None if parts.is_offline else _recorder(parts, registry, catalog, services)
     pipeline = _pipeline(parts, edge, services, fetches, recorder, scheduler=scheduler)
+    issuer_keys = _issuer_keys(settings.access)
     with ExitStack() as stack:
-        stack.callback(hash_pool.shutdown, wait=False)
+        stack.callback(services.hash_pool.shutdown, wait=False)
         stack.callback(keys.close)
         instruments = stack.enter_context(
             open_instruments(settings, parts.metrics, edge, directory, pipeline.new_request_id)
@@ -253,6 +239,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             refused=refused,
             access=settings.access,
             ldap=ldap,
+            issuer_keys=issuer_keys,
             find_version=services.lists.find_version,
         )
         yield Gateway(
@@ -272,6 +259,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             parts,
             instruments,
             ldap,
+            issuer_keys,
             scheduler,
         )
 
@@ -290,6 +278,39 @@ def _keys(parts: GatewayParts) -> KeyService:
         has_auto_encryption=parts.has_auto_encryption,
         creation_error=parts.key_creation_error,
     )
+
+
+def _services(
+    parts: GatewayParts,
+    registry: BucketRegistry,
+    catalog: CommandPipeline,
+    directory: Directory,
+    keys: KeyService,
+    quotas: AccountQuotas,
+) -> Services:
+    return Services(
+        parts.settings,
+        registry=registry,
+        catalog=catalog,
+        data=parts.data,
+        ids=parts.ids,
+        hash_pool=ThreadPool(_HASH_THREADS, "hash", lower_thread_priority),
+        directory=directory,
+        control=parts.control,
+        keys=keys,
+        metrics=parts.metrics,
+        targets=TargetRegistry(parts.control, directory.sealer),
+        clock=parts.clock,
+        quotas=quotas,
+        trusted_time=parts.trusted_time,
+        lost_data=parts.lost_data,
+        is_offline=parts.is_offline,
+    )
+
+
+def _issuer_keys(access: AccessSettings) -> IssuerKeys:
+    fetch = partial(fetch_document, ca_file=access.issuer_ca_file)
+    return IssuerKeys(fetch, access.issuer_key_hosts)
 
 
 def _recorder(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from functools import partial
 from typing import TypeAlias
 
 from objstore.config.settings import AccessSettings, LdapSettings
@@ -20,7 +19,6 @@ from objstore.iam.sessions import Sessions
 from objstore.iam.simulation import FindVersion, SimulationActions
 from objstore.iam.tokens import StsOptions
 from objstore.model.instant import Clock
-from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.identities import ROOT, Identities
 from objstore.service.registry import BucketRegistry
@@ -53,6 +51,7 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
     access: AccessSettings,
     find_version: FindVersion,
     ldap: LdapAccess,
+    issuer_keys: IssuerKeys,
 ) -> Actions:
     """Return the handlers of each service by the names of their actions."""
     simulation = SimulationActions(directory, registry.find, identities.account_named, find_version)
@@ -72,9 +71,7 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
         "sts": actions_of_sts(
             directory,
             sessions,
-            IssuerKeys(
-                partial(fetch_document, ca_file=access.issuer_ca_file), access.issuer_key_hosts
-            ),
+            issuer_keys,
             ldap,
             StsOptions(
                 access.ignore_unknown_roles, directory.has_minio_dialect, access.max_session_s

@@ -48,6 +48,7 @@ from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
+from objstore.server.workers.issuer_keys import get_issuer_keys_from_main
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.propagation import propagate_through_main, register_iam_wait
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
@@ -163,6 +164,7 @@ async def _open(
     router.register_immediate(LOAD, lambda _: Load.of(gateway.scheduler))
     gather_from_main(router, gateway.refused, context.main)
     trace_through_main(router, gateway.instruments.live, context.main)
+    get_issuer_keys_from_main(gateway.issuer_keys, context.main)
     router.register_immediate(WORKER_USAGE, lambda _: gateway.scheduler.accounts.usage())
     exchange = partial(report_demands_to_main, context.main, context.name)
     await process.start(partial(gateway.scheduler.accounts.share_limits, exchange))

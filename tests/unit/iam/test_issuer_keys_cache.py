@@ -92,6 +92,23 @@ def test_a_new_key_is_found_without_a_new_key_id(name):
     anyio.run(story)
 
 
+def test_a_copy_of_the_cache_does_not_extend_the_life_of_a_key():
+    """A worker copies the cache of its main process, with the times of that process's fetches."""
+
+    async def story():
+        main, worker = Issuer(jwk(OLD)), Issuer()
+        worker.keys.source = main.keys.refresh
+        assert await main.signed(OLD, 0)
+        main.published = [jwk(NEW)]
+        assert await worker.signed(OLD, 9)
+        assert await worker.signed(OLD, 5 * MINUTE_S) is False
+        main.answer = TimeoutError()
+        assert await worker.signed(NEW, 5 * MINUTE_S + DAY_S - 1)
+        assert await worker.signed(NEW, 5 * MINUTE_S + DAY_S) is None
+
+    anyio.run(story)
+
+
 def test_a_hanging_issuer_does_not_delay_cached_keys():
     """Otherwise one forged token would stall every job for the length of the timeout."""
 
