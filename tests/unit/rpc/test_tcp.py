@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
 import struct
 import threading
@@ -53,29 +54,20 @@ def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
 
 def test_a_connection_that_is_reset_leaves_no_number_behind():
     """The Python object of a socket that uvloop has closed would close, when it is collected, what others have opened since."""
-    reset = struct.pack("ii", 1, 0)  # SO_LINGER: no good-bye
+    reset = struct.pack("ii", 1, 0)  # with this SO_LINGER, `close` sends a reset
 
-    def answer(listening):
-        for _ in range(200):
-            connected, _ = listening.accept()
-            connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
-            connected.close()
+    async def scenario(listening):
+        connected = await connect(*listening.getsockname())
+        accepted, _ = listening.accept()
+        accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
+        accepted.close()
+        select.select([connected], [], [])  # the reset must arrive before uvloop takes the socket
+        with pytest.raises(OSError):
+            await open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
+        return connected.fileno()
 
-    async def scenario(port):
-        numbers = set()
-        for _ in range(200):
-            try:
-                connected = await connect("127.0.0.1", port)
-            except OSError:
-                continue
-            with pytest.raises(OSError):
-                await open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
-            numbers.add(connected.fileno())
-        assert numbers == {-1}
-
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        server_context = threading.Thread(target=answer, args=[listening])
-        server_context.start()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(scenario(listening.getsockname()[1]))
-        server_context.join()
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+    ):
+        assert runner.run(scenario(listening)) == -1
