@@ -6,6 +6,7 @@ import gc
 import hashlib
 import json
 import os
+import signal
 import socket
 import subprocess
 import tempfile
@@ -43,6 +44,8 @@ os.environ["AWS_EC2_METADATA_DISABLED"] = (
 os.environ.setdefault("GOGC", "400")
 # A test process holds millions of objects. With the default thresholds it spends much of its time in full collections.
 gc.set_threshold(50_000)
+# A shell ignores SIGINT for what it runs in the background. The programs that the tests start and interrupt would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 # By default, structlog highlights the source and prints the variables of each frame, which takes seconds for one traceback.
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
 # How long an example takes says nothing on a busy machine. Only long runs draw new examples.

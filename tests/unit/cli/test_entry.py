@@ -10,7 +10,6 @@ import pytest
 
 PROGRAM = """
 import os, signal, sys, time, types
-signal.signal(int(sys.argv[2]), signal.SIG_DFL)  # a shell ignores SIGINT for what it runs in the background
 process_id = os.getpid()
 if sys.argv[1] == "first":
     os.getpid = lambda: 1
