@@ -52,8 +52,8 @@ def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
     assert seen == ["verified", b""]
 
 
-def test_a_connection_that_is_reset_leaves_no_number_behind():
-    """The Python object of a socket that uvloop has closed would close, when it is collected, what others have opened since."""
+def test_a_socket_forgets_its_file_descriptor_after_a_connection_reset():
+    """uvloop closes the descriptor. If the socket kept it, garbage collection would close a file that has reused the number."""
     reset = struct.pack("ii", 1, 0)  # with this SO_LINGER, `close` sends a reset
 
     async def scenario(listening):
@@ -61,7 +61,10 @@ def test_a_connection_that_is_reset_leaves_no_number_behind():
         accepted, _ = listening.accept()
         accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
         accepted.close()
-        select.select([connected], [], [])  # the reset must arrive before uvloop takes the socket
+        # The reset must arrive before uvloop takes the socket.
+        reset_arrival = select.poll()
+        reset_arrival.register(connected, select.POLLERR)
+        assert reset_arrival.poll(60_000)
         with pytest.raises(OSError):
             await open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
         return connected.fileno()
