@@ -42,6 +42,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from objstore.machine.filesystems import is_copy_on_write, reports_errors_at_sync
+from objstore.machine.platforms import C_LIBRARY, is_linux
+
 __all__ = [
     "DIRECT",
     "LACKING",
@@ -85,13 +88,7 @@ _SO_ATTACH_REUSEPORT_CBPF: Final = 51
 _BPF_RETURN: Final = 6
 _DATA_NICE: Final = 5
 UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
-_COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
-"""The `statfs(2)` types of btrfs, bcachefs and NILFS."""
-_WRITE_BEHIND: Final = (0x6969, 0xFF534D42, 0xFE534D42, 0x00C36400, 0x01021997, 0x65735546)
-"""The magic numbers of NFS, CIFS, SMB2, CephFS, 9P and FUSE."""
-_OVERLAY: Final = 0x794C7630
-_LIBRARY: Final = ctypes.CDLL(None)
-_FALLOCATE: Final = getattr(_LIBRARY, "fallocate64", None) or getattr(_LIBRARY, "fallocate", None)
+_FALLOCATE: Final = getattr(C_LIBRARY, "fallocate64", None) or getattr(C_LIBRARY, "fallocate", None)
 """Offsets have 64 bits under the first name everywhere; musl has the second one only, with 64 bits, too."""
 _PUNCH_HOLE: Final = 0x02 | 0x01
 """`FALLOC_FL_PUNCH_HOLE`, which takes `FALLOC_FL_KEEP_SIZE`, of `fallocate(2)`."""
@@ -117,11 +114,6 @@ LACKING: Final = tuple(
     if not is_there
 )
 """What this machine does without."""
-
-
-def is_linux() -> bool:
-    """Tell whether this is a system that the store runs on."""
-    return sys.platform == "linux"
 
 
 def shared_memory(size_bytes: int) -> int:
@@ -152,25 +144,6 @@ def sync_directory(directory: Path, sync: Callable[[int], None] | None = None) -
     finally:
         os.close(descriptor)
     return True
-
-
-def is_copy_on_write(directory: Path) -> bool:
-    """Return whether a write to a mapped file needs free space even if the file is preallocated."""
-    kind, inodes = _kind_and_inodes(directory)
-    # An overlay reports the figures of its upper layer, and btrfs counts no inodes.
-    return kind in _COPY_ON_WRITE or (kind == _OVERLAY and not inodes)
-
-
-def reports_errors_at_sync(directory: Path) -> bool:
-    """Return whether the filesystem can accept a write, and find out only at the sync that its server has no space for it."""
-    return _kind_and_inodes(directory)[0] in _WRITE_BEHIND
-
-
-def _kind_and_inodes(directory: Path) -> tuple[int, int]:
-    status = (ctypes.c_ulong * 32)()
-    if not is_linux() or _LIBRARY.statfs(os.fsencode(directory), status):
-        return 0, 0
-    return status[0], status[5]
 
 
 def is_locked_by_others(descriptor: int, offset: int = 0, size_bytes: int = 0) -> bool:
@@ -208,7 +181,7 @@ def give_back(descriptor: int, offset: int, size_bytes: int) -> bool:
 
 
 def has_seccomp() -> bool:
-    return is_linux() and bool(_LIBRARY.prctl(_PR_GET_SECCOMP))
+    return is_linux() and bool(C_LIBRARY.prctl(_PR_GET_SECCOMP))
 
 
 def prefer_second_listener(host: str, port: int) -> bool:
@@ -242,7 +215,7 @@ def release_ports(child: int) -> None:
         for link in Path(f"/proc/{child}/fd").iterdir():
             with suppress(OSError, ValueError):
                 if str(link.readlink()).startswith("socket:"):
-                    copy = _LIBRARY.syscall(_PIDFD_GETFD, process, int(link.name), 0)
+                    copy = C_LIBRARY.syscall(_PIDFD_GETFD, process, int(link.name), 0)
                     with socket.socket(fileno=copy) as end:
                         if end.proto == socket.IPPROTO_TCP:
                             end.shutdown(socket.SHUT_RDWR)
@@ -264,7 +237,7 @@ def is_exiting(pid: int) -> bool:
 def separate_descriptors(*, keep: int) -> None:
     """Give the calling thread its own table of descriptors, with only the standard streams and `keep`. Raises `OSError`."""
     arguments = map(ctypes.c_ulong, (keep + 1, _LAST_DESCRIPTOR, _CLOSE_RANGE_UNSHARE))
-    if not is_linux() or _LIBRARY.syscall(_CLOSE_RANGE, *arguments) != 0:
+    if not is_linux() or C_LIBRARY.syscall(_CLOSE_RANGE, *arguments) != 0:
         raise OSError(errno.ENOSYS, "close_range is not available")
     os.closerange(3, keep)
 
