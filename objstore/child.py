@@ -10,7 +10,6 @@ But a child also inherits all descriptors, and its parent waits until it has clo
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import gc
 import os
 import signal
@@ -58,7 +57,7 @@ class _Launcher:
         self, command: Sequence[str], options: Mapping[str, Any], descriptors: Sequence[int]
     ) -> subprocess.Popen[bytes]:
         launch = _Launch(command, options, descriptors, Future())
-        socket.send_fds(self._sender, [b"x"], descriptors)
+        machine.send_descriptors(self._sender, b"x", descriptors)
         with ExitStack() as stack:
             # A finalizer on the thread would close a descriptor in the wrong table.
             if gc.isenabled():
@@ -69,7 +68,7 @@ class _Launcher:
 
     def _run(self, has_started: Future[None]) -> None:
         # A signal handler on this thread could not reach the descriptor that wakes the event loop.
-        usual_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        usual_mask = machine.set_signal_mask(signal.valid_signals())
         try:
             machine.separate_descriptors(keep=self._receiver.fileno())
         except OSError as error:
@@ -82,8 +81,8 @@ class _Launcher:
                 with ExitStack() as stack:
                     self._receive(launch.descriptors, stack)
                     # The child inherits the signal mask.
-                    blocked = signal.pthread_sigmask(signal.SIG_SETMASK, usual_mask)
-                    stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, blocked)
+                    blocked = machine.set_signal_mask(usual_mask)
+                    stack.callback(machine.set_signal_mask, blocked)
                     process = _popen(launch.command, launch.options)
                 launch.outcome.set_result(process)
             except Exception as error:  # noqa: BLE001 - raised by the future
@@ -91,13 +90,13 @@ class _Launcher:
 
     def _receive(self, numbers: Sequence[int], stack: ExitStack) -> None:
         """Give the received descriptors the numbers that they have in the other threads, until the stack is closed."""
-        _, received, _, _ = socket.recv_fds(self._receiver, 1, len(numbers))
+        _, received, _ = machine.receive_descriptors(self._receiver, 1, len(numbers))
         copies = []
         with ExitStack() as originals:
             for descriptor in received:
                 originals.callback(os.close, descriptor)
             for descriptor in received:  # It may have the number that another one needs.
-                copies.append(fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, max(numbers) + 1))
+                copies.append(machine.duplicate_above(descriptor, max(numbers)))
                 stack.callback(os.close, copies[-1])
         if len(copies) < len(numbers):
             raise OSError("too many open files")
@@ -137,7 +136,7 @@ class _PipeReader:
         self._pipe = pipe
         self._stream = stream
         self._loop = asyncio.get_running_loop()
-        os.set_blocking(pipe.fileno(), False)
+        machine.set_blocking(pipe.fileno(), is_blocking=False)
         self._loop.add_reader(pipe.fileno(), self._read)
 
     def _read(self) -> None:
@@ -179,8 +178,10 @@ class Child:
         self.output = asyncio.StreamReader()
         self._loop, self._exited = asyncio.get_running_loop(), asyncio.Event()
         try:
-            self._loop.add_reader(handle := os.pidfd_open(self.pid), self._on_exit, handle)
-        except (AttributeError, OSError):  # before Linux 5.3
+            self._loop.add_reader(
+                handle := machine.exit_descriptor(self.pid), self._on_exit, handle
+            )
+        except OSError:
             self._poll()
 
     def abandon(self) -> None:

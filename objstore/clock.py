@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import time
-from functools import cache
-from pathlib import Path
 
+from objstore import machine
 from objstore.model.instant import Instant
 from objstore.model.trusted_time import Uptime
 
 __all__ = ["SystemClock", "boot_time_s"]
 
 _NS_PER_MS = 1_000_000
-_BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""macOS has no boot clock. Its `CLOCK_MONOTONIC` counts sleep, unlike `time.monotonic`."""
+_NS_PER_S = 1_000_000_000
 
 
 def boot_time_s() -> float:
     """Return the seconds since boot, including suspension. Use it for a time limit on which another machine relies."""
-    return time.clock_gettime(_BOOT_CLOCK)
+    return machine.boot_time_ns() / _NS_PER_S
 
 
 class SystemClock:
@@ -36,13 +34,4 @@ class SystemClock:
 
     def uptime(self) -> Uptime:
         """Return the time since boot, including suspension."""
-        return Uptime(_boot_id(), time.clock_gettime_ns(_BOOT_CLOCK) // _NS_PER_MS)
-
-
-@cache
-def _boot_id() -> str:
-    """Return an empty ID without /proc. Every restart then counts as a reboot."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-    except OSError:
-        return ""
+        return Uptime(machine.boot_id(), machine.boot_time_ns() // _NS_PER_MS)

@@ -8,12 +8,13 @@ So a directory in which a write ran out of space is *exhausted* until a test wri
 from __future__ import annotations
 
 import errno
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Final, NamedTuple
+
+from objstore import machine
 
 __all__ = [
     "EXHAUSTED",
@@ -54,21 +55,20 @@ class Space(NamedTuple):
 def space_of(place: Path | int) -> Space:
     """Return the estimate for a directory or an open file. Raises `OSError`."""
     try:
-        status = os.fstatvfs(place) if isinstance(place, int) else os.statvfs(place)
+        status = machine.filesystem_status(place)
     except OSError as error:
         if error.errno not in {errno.ENOSYS, errno.EOPNOTSUPP, errno.EOVERFLOW}:
             raise
         return Space()
-    unit = status.f_frsize or status.f_bsize
-    total, free = status.f_blocks * unit, status.f_bavail * unit
+    total, free = status.total_bytes, status.free_bytes
     if not 0 < total < _CREDIBLE_MAX:
         total, free = UNKNOWN_BYTES, free or UNKNOWN_BYTES
-    files, free_files = status.f_files, status.f_favail
+    files, free_files = status.total_files, status.free_files
     is_credible = 0 <= free_files <= files < _CREDIBLE_MAX
     if not is_credible or (files and not free_files and _is_uncounted(place)):
         files = free_files = 0
-    is_read_only = bool(status.f_flag & os.ST_RDONLY)
-    return Space(total, free if 0 <= free <= total else total, files, free_files, is_read_only)
+    free = free if 0 <= free <= total else total
+    return Space(total, free, files, free_files, status.is_read_only)
 
 
 def note_exhausted(directory: Path) -> None:
@@ -82,6 +82,6 @@ def _is_uncounted(place: Path | int) -> bool:
     if isinstance(place, Path) and place not in _UNCOUNTED:
         with suppress(OSError):
             TemporaryFile(dir=place).close()
-            if not os.statvfs(place).f_favail:
+            if not machine.filesystem_status(place).free_files:
                 _UNCOUNTED.add(place)
     return place in _UNCOUNTED

@@ -18,7 +18,7 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
 from errno import ETIMEDOUT
 from functools import partial
-from pathlib import Path, PosixPath
+from pathlib import Path
 from queue import Empty, SimpleQueue
 from tempfile import TemporaryFile
 from threading import Thread
@@ -63,7 +63,7 @@ _repeats: Final[dict[Path, Callable[[], None]]] = {}
 """For each volume that the process can do without, the call that repeats its survey."""
 
 
-class _HungPath(PosixPath):
+class _HungPath(machine.ConcretePath):
     """The path of a hung directory. Paths that are derived from it, including its parents, have this type too."""
 
     __slots__ = ()
@@ -257,7 +257,7 @@ def await_server(directory: Path) -> None:
     which stops every thread that needs memory.
     """
     with suppress(OSError, ValueError):
-        os.statvfs(directory)
+        machine.filesystem_status(directory)
 
 
 def time_test_file(folder: Path, size_bytes: int) -> float:
@@ -267,14 +267,14 @@ def time_test_file(folder: Path, size_bytes: int) -> float:
         file.write(data)
         machine.sync_content(file.fileno())
         machine.forget_pages(file.fileno())
-        os.pread(file.fileno(), size_bytes, 0)
+        machine.read_at(file.fileno(), size_bytes, 0)
         return monotonic() - begun_s
 
 
 def _look_up(path: Path) -> None:
     """The kernel can answer `stat` from its cache, but `statvfs` always reaches the server of a filesystem."""
     existing = next(one for one in (path, *path.parents) if one.exists())
-    os.statvfs(existing)
+    machine.filesystem_status(existing)
     for store in (path, path / _NESTED_STORE):
         with suppress(OSError):
             (store / _IDENTITY).read_bytes()

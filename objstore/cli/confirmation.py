@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from pathlib import Path
 from typing import Final
 
 import click
 
+from objstore import machine
 from objstore.config.text import printable
 from objstore.model.startup import EXIT_STARTUP_ERROR
 
@@ -53,10 +53,5 @@ def _is_run_by_script() -> bool:
     An interactive shell gives each command its own process group, and a script does not. Neither does a wrapper such as `sudo`
     or `uv run`, but its own command line contains our arguments.
     """
-    try:
-        os.tcgetpgrp(0)  # Process groups tell nothing unless this is the controlling terminal.
-        parent = Path(f"/proc/{os.getppid()}/cmdline").read_bytes()
-        shares_group = os.getpgid(os.getppid()) == os.getpgrp()
-    except OSError:
-        return False
-    return shares_group and not all(os.fsencode(word) in parent for word in sys.argv[1:3])
+    parent = machine.command_of_job()
+    return parent is not None and not all(os.fsencode(word) in parent for word in sys.argv[1:3])

@@ -20,6 +20,7 @@ from typing import Final
 import click
 
 from objstore import machine, timeouts
+from objstore.config.platforms import refuse_on_windows
 from objstore.config.volumes import STORE_NAME, hung_error, store_directories
 from objstore.model.startup import EXIT_STARTUP_ERROR
 from objstore.survey import await_server, leaving_out
@@ -51,6 +52,7 @@ def reach_directories(
     With `tolerates_hung`, one responding volume is enough. The others count as hung until the block ends: `objstore.survey.hangs`
     is true for them, and file operations on them raise `TimeoutError`.
     """
+    refuse_on_windows("a command on a data directory")
     hung = _find_hung(volumes)
     working = [volume for volume in volumes if volume not in hung]
     if hung and not (tolerates_hung and working):

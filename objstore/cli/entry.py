@@ -25,8 +25,6 @@ _YOUNG_OBJECTS_MAX = 300_000
 
 def main() -> None:
     """Run the command line. A signal during the imports ends the process at once."""
-    if sys.platform == "win32":
-        sys.exit("objstore does not run on Windows: use WSL 2 or the container image")
     _fill_streams()
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
     is_first = os.getpid() == 1

@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
+from objstore import machine
+
 __all__ = ["prints_for_eval", "run_guarded"]
 
 _FAILURE = (
@@ -35,7 +37,7 @@ def prints_for_eval(arguments: Sequence[str]) -> bool:
 
 def run_guarded(run: Callable[[], None]) -> None:
     """Run the command line. Unless it succeeds, print shell code that invalidates the credentials and fails."""
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+    for number in (*machine.STOP_SIGNALS, *machine.HANG_UP_SIGNALS):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _end)
     try:

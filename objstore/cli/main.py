@@ -172,6 +172,17 @@ _LAZY_COMMANDS: Final = {
     "warehouse": "admin.warehouse",
 }
 """The module of each lazily imported command or alias. `serve` starts without loading them."""
+_NOT_ON_WINDOWS: Final = frozenset(
+    {
+        "backup",
+        "bench",
+        "check",
+        "cluster",
+        "import",
+        "restore",
+        *SECTIONS["Migrate from MinIO"].split(),
+    }
+)
 
 
 class Commands(click.Group):
@@ -184,6 +195,15 @@ class Commands(click.Group):
             if rest[:1] == ["server"]:
                 arguments = ["server", *options, *rest[1:]]
         return super().parse_args(context, arguments)
+
+    def resolve_command(
+        self, context: click.Context, arguments: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if machine.is_windows() and arguments[0] in _NOT_ON_WINDOWS and "--help" not in arguments:
+            from objstore.config.platforms import refuse_on_windows  # noqa: PLC0415 - see the module docstring
+
+            refuse_on_windows(f"`{arguments[0]}`")
+        return super().resolve_command(context, arguments)
 
     def list_commands(self, _context: click.Context) -> list[str]:
         return sorted({*self.commands, *_LAZY_COMMANDS})
@@ -262,20 +282,15 @@ def run_node(
 
     `targets` apply to an in-place import from MinIO.
     """
-    if settings.storage.dirs and not machine.is_linux():
-        import platform  # noqa: PLC0415 - see the module docstring
-
-        raise StartupError(
-            f"persistent storage requires Linux, but this is {platform.system()}",
-            next_step="try it with --dev and no directory, or run it in a Linux container or virtual machine",
-        )
     from functools import partial  # noqa: PLC0415 - see the module docstring
 
     from objstore.clock import SystemClock  # noqa: PLC0415
+    from objstore.config.platforms import fit_platform  # noqa: PLC0415
     from objstore.observability.logs import startup_errors_logged  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
     from objstore.server.serve import run  # noqa: PLC0415
 
+    settings = fit_platform(settings)
     open_here = open_with or partial(open_node, clock=SystemClock())
     if any(settings.storage.import_minio or concerns_minio(one) for one in settings.storage.dirs):
         from objstore.cli.swap.start import open_imported  # noqa: PLC0415
@@ -307,11 +322,10 @@ def prepare_start(settings: Settings, command: str = "serve") -> None:
     """Open the log and validate the settings. Raises `StartupError`."""
     from objstore.config.validation import check  # noqa: PLC0415 - see the module docstring
     from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415
-    from objstore.server.process.terminal import append_always  # noqa: PLC0415
     from objstore.survey import log_late_directories  # noqa: PLC0415
 
     for stream in filter(None, (sys.stdout, sys.stderr)):
-        append_always(stream)
+        machine.append_always(stream)
     configure_logs(settings.log)
     log_late_directories()
     if settings.throwaway:

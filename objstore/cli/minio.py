@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from objstore import __version__
+from objstore import __version__, machine
 from objstore.cli.main import Commands, cli
 from objstore.cli.options import DIRECTORY, json_option
 from objstore.cli.output import echo_response
@@ -96,5 +96,7 @@ def _write(launcher: Path, line: str) -> None:
                 launcher.unlink()
     if os.path.lexists(launcher):
         raise click.ClickException(f"{launcher} exists and was not changed: name another directory")
-    with os.fdopen(os.open(launcher, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o777), "wb") as file:
+    with os.fdopen(
+        machine.open_file(launcher, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o777), "wb"
+    ) as file:
         file.write(_HEADER + os.fsencode(line))

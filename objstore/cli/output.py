@@ -15,6 +15,7 @@ from typing import Final
 
 import click
 
+from objstore import machine
 from objstore.config.text import printable
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
@@ -157,7 +158,7 @@ def restrict_output_file() -> bool:
     try:
         output = sys.stdout.fileno()
         if is_file := stat.S_ISREG(os.fstat(output).st_mode):
-            os.fchmod(output, 0o600)
+            machine.set_mode(output, 0o600)
     except PermissionError:
         echo("The output file belongs to another user, so it cannot be made private.", err=True)
         return True

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import signal
 from http.client import HTTPException
 from pathlib import Path
@@ -13,6 +12,7 @@ from urllib.parse import quote
 
 import click
 
+from objstore import machine
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
@@ -134,7 +134,7 @@ def _save(path: Path | None, token: str) -> None:
         with new.open("w", encoding="ascii") as file:
             file.write(f"{token}\n")
             file.flush()
-            os.fsync(file.fileno())
+            machine.sync_file(file.fileno())
         new.replace(path)
     except OSError as error:
         raise click.FileError(str(path), error.strerror) from error

@@ -6,6 +6,7 @@ import errno
 import socket
 from typing import Any
 
+from objstore import machine
 from objstore.config.addresses import Address
 from objstore.model.startup import StartupError
 
@@ -67,7 +68,7 @@ def bind(address: Address) -> list[socket.socket]:
 def _bind_one(family: int, where: tuple[Any, ...]) -> socket.socket:
     opened = socket.socket(family, socket.SOCK_STREAM)
     try:
-        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        machine.ignore_closed_connections(opened)
         if family == socket.AF_INET6:
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         opened.setblocking(False)

@@ -17,6 +17,7 @@ from itertools import islice
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from objstore import machine
 from objstore.config.addresses import host_names, parse_address, parse_network
 from objstore.config.kms import kms_problems
 from objstore.config.ldap import ldap_problems
@@ -255,7 +256,7 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
             else f"it belongs to user {found.st_uid} and has mode {found.st_mode & 0o7777:04o}. Run `chown` on it"
         )
         action = "write" if existing == path else f"create {path} in"
-        yield f"dirs: user {os.geteuid()} cannot {action} {existing}: {cause}"
+        yield f"dirs: user {machine.user_id()} cannot {action} {existing}: {cause}"
         return
     with suppress(OSError):  # Opening the directory reports it.
         for folder, has_files in islice(
@@ -291,7 +292,7 @@ def _unreachable(path: Path) -> str:
     except OSError as error:
         if error.errno in _DEAD_DRIVE:
             return ""  # The startup plan keeps it offline.
-        return f"{path} is not accessible to user {os.geteuid()}: {(error.strerror or str(error)).lower()}"
+        return f"{path} is not accessible to user {machine.user_id()}: {(error.strerror or str(error)).lower()}"
     return ""
 
 

@@ -28,6 +28,7 @@ import msgspec
 import structlog
 from msgspec import Struct
 
+from objstore import machine
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.drive_marks import keep_retired
@@ -45,7 +46,6 @@ from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
-from objstore.drives.file_owners import user_name
 from objstore.drives.startup_plan import (
     Action,
     DirectoryPlan,
@@ -54,6 +54,7 @@ from objstore.drives.startup_plan import (
     without_layout_changes,
 )
 from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.machine import user_name
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.instant import Clock
@@ -282,7 +283,7 @@ class DataDirectories:
         except DriveUnavailable as error:
             raise StartupError(
                 f"{data_dir.directory} cannot be used: {error}",
-                next_step=f"use an empty directory that user {user_name(os.geteuid())} can write to, on a filesystem "
+                next_step=f"use an empty directory that user {user_name(machine.user_id())} can write to, on a filesystem "
                 "with fsync, file locks and free space (see its quota, or minfreespace of mergerfs)",
             ) from error
 

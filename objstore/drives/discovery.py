@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import apsw
 import msgspec
 
+from objstore import machine
 from objstore.cluster.control.keys import MEMBERS_KEY, TERM_KEY
 from objstore.cluster.control.reader import CACHE_KIB, ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
@@ -29,12 +30,12 @@ from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import DATA_RINGS
 from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
-from objstore.drives.file_owners import user_name
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
 from objstore.drives.mounts import read_mounts
 from objstore.drives.newer_files import newer_file
 from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
 from objstore.free_space import space_of
+from objstore.machine import user_name
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -206,7 +207,7 @@ def _inspect(directory: Path, *, is_shared: bool) -> _Drive:
 
 def _why_not_written(directory: Path) -> str:
     """Explain why a directory is not writable. A common cause is that an earlier run with sudo made root its owner."""
-    owner, user = directory.stat().st_uid, os.geteuid()
+    owner, user = directory.stat().st_uid, machine.user_id()
     if owner == user:
         return f"its mode {directory.stat().st_mode & 0o7777:04o} does not allow its owner to write"
     return f"it belongs to user {user_name(owner)}, and user {user_name(user)} cannot write it"
@@ -336,7 +337,7 @@ def _probe(
 def _is_of_other_user(directory: Path) -> bool:
     with suppress(OSError):
         for path, mode in ((directory, os.R_OK | os.W_OK), (directory / IDENTITY_NAME, os.R_OK)):
-            if path.stat().st_uid != os.geteuid() and not os.access(path, mode):
+            if path.stat().st_uid != machine.user_id() and not os.access(path, mode):
                 return True
     return False
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Final
 
-from objstore.drives.mount_monitor import MountMonitor
+from objstore.machine import MountMonitor
 
 __all__ = ["FailedMount"]
 

@@ -6,7 +6,6 @@ open, and startup fails if a configured one does not fit. The remaining descript
 
 from __future__ import annotations
 
-import resource
 from dataclasses import replace
 from typing import Final
 
@@ -26,9 +25,6 @@ FILES_PER_DIRECTORY: Final = 32
 
 They cover its databases, their WALs and its lock file, plus one descriptor per I/O thread. An idle directory uses 14.
 """
-NO_LIMIT: Final = 1 << 20
-NO_LIMIT_MACOS: Final = 10_240
-"""The open file limit to request on macOS, which reports an unlimited hard limit but rejects a soft limit above this value."""
 
 
 def raise_file_limit(connections_max: int, directories: int) -> None:
@@ -36,10 +32,8 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
 
     Raises `StartupError` if the limit is too low for `connections_max` connections and this many data `directories`.
     """
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    granted = _granted()
-    if soft != granted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (granted, hard))
+    machine.raise_open_files_limit()
+    granted = machine.open_files_limit()
     needed = _needed(connections_max, directories)
     if granted < needed:
         raise StartupError(
@@ -61,22 +55,13 @@ def fit_connections(settings: Settings) -> Settings:
 
 def connections_that_fit(directories: int) -> int:
     """Return how many client connections the open file limit allows, after reserving descriptors for the data directories."""
-    return _granted() - _needed(0, max(1, directories))
-
-
-def _granted() -> int:
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard != resource.RLIM_INFINITY:
-        return hard
-    return max(soft, NO_LIMIT if machine.is_linux() else NO_LIMIT_MACOS)
+    return machine.highest_open_files_limit() - _needed(0, max(1, directories))
 
 
 def drive_settings(settings: Settings) -> DriveSettings:
     """Return the drive settings. Each drive's cache of open shard files gets an equal share of the spare file descriptors."""
     storage, directories = settings.storage, max(1, len(settings.storage.dirs))
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft
-    left = granted - _needed(settings.listen.connections_max, directories)
+    left = machine.open_files_limit() - _needed(settings.listen.connections_max, directories)
     return DriveSettings(
         is_shared=settings.storage.bucket_directories,
         reserve_bytes=storage.reserve_bytes or None,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -11,7 +10,9 @@ from pathlib import Path
 from stat import S_ISDIR
 from typing import Final
 
+from objstore import machine
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.machine import user_name
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
 from objstore.storage.layout import (
@@ -24,7 +25,7 @@ from objstore.storage.layout import (
 )
 from objstore.storage.trash import DATED_NAME
 
-__all__ = ["foreign_files", "foreign_files_error", "require_readable", "user_name"]
+__all__ = ["foreign_files", "foreign_files_error", "require_readable"]
 
 _DATABASES: Final = [
     name + end for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME) for end in ("", "-wal", "-shm")
@@ -52,7 +53,7 @@ def require_readable(directories: Sequence[Path], names: Sequence[str] = _READ_N
         with suppress(OSError):  # missing, or a failed disk
             status = path.stat()
             if not _may(path, os.R_OK | (os.X_OK if S_ISDIR(status.st_mode) else 0)):
-                owner, who = user_name(status.st_uid), user_name(os.geteuid())
+                owner, who = user_name(status.st_uid), user_name(machine.user_id())
                 raise StartupError(
                     f"{path} belongs to {owner}, and {who} may not read it",
                     next_step=f"run the command as {owner}, the user that runs the server",
@@ -60,7 +61,7 @@ def require_readable(directories: Sequence[Path], names: Sequence[str] = _READ_N
 
 
 def foreign_files_error(found: Mapping[Path, str]) -> StartupError:
-    who = user_name(os.geteuid())
+    who = user_name(machine.user_id())
     where = shlex.join(map(str, found))
     return StartupError(
         *found.values(),
@@ -76,18 +77,10 @@ def _why_foreign(directory: Path) -> str:
         for path in (directory / name for name in _NAMES):
             needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
             if path.exists() and not _may(path, needed):
-                owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
+                owner, who = user_name(path.stat().st_uid), user_name(machine.user_id())
                 return f"{path} belongs to {owner}: the server runs as {who}, which has no permission to read and write it"
     return ""
 
 
 def _may(path: Path, how: int) -> bool:
     return os.access(path, how, effective_ids=os.access in os.supports_effective_ids)
-
-
-def user_name(uid: int) -> str:
-    """Return a user's name, or the numeric UID if it has none, as in many containers."""
-    try:
-        return pwd.getpwuid(uid).pw_name
-    except KeyError:
-        return str(uid)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
@@ -11,6 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from objstore import machine
 from objstore.model.instant import Instant
 from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME
 from objstore.storage.publish import replace_file
@@ -54,8 +54,8 @@ def _write(directory: Path, finished: Instant) -> None:
     """The file belongs to the server's user even if root writes it."""
     owner = (directory / IDENTITY_NAME).stat().st_uid
     replace_file(directory / LAST_BACKUP_NAME, encode_time(finished))
-    if os.geteuid() == 0:
-        os.lchown(directory / LAST_BACKUP_NAME, owner, -1)
+    if machine.user_id() == 0:
+        machine.set_owner(directory / LAST_BACKUP_NAME, owner)
 
 
 def read_last_backup(directory: Path) -> Instant:

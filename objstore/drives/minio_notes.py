@@ -10,6 +10,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
+from objstore import machine
 from objstore.config.text import decode
 from objstore.config.volumes import has_store
 from objstore.model.startup import StartupError
@@ -56,7 +57,7 @@ class _Note(Generic[_T]):
         for directory in filter(has_store, directories):
             replace_file(directory / self.name, _encoded(value))
             with suppress(PermissionError):
-                os.chown(directory / self.name, (directory / IDENTITY_NAME).stat().st_uid, -1)
+                machine.set_owner(directory / self.name, (directory / IDENTITY_NAME).stat().st_uid)
 
     def back_up(self, directories: Sequence[Path], targets: Iterable[Path]) -> None:
         """Give all targets the copy that counts, because a backup keeps no modification times. Raises like `read` and `write`."""

@@ -93,12 +93,12 @@ async def retest_drive(drive: PosixDrive) -> Retest:
 def _time_read(directory: Path, *, may_fill: bool) -> float:
     """Read from the catalog's ballast file, whose content does not matter. Only blocks that were written come from the drive."""
     with (directory / f"{CATALOG_FILE_NAME}{SUFFIX}").open("r+b", buffering=0) as file:
-        if may_fill and os.pread(file.fileno(), KIB, MIB - KIB) == bytes(KIB):
+        if may_fill and machine.read_at(file.fileno(), KIB, MIB - KIB) == bytes(KIB):
             file.write(os.urandom(MIB))
             machine.sync_content(file.fileno())
         machine.forget_pages(file.fileno())
         begun_s = monotonic()
-        os.pread(file.fileno(), MIB, 0)
+        machine.read_at(file.fileno(), MIB, 0)
         return monotonic() - begun_s
 
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from objstore import machine
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory
 from objstore.jobs.job import Job, JobState, Scope
@@ -223,7 +224,7 @@ class SpaceMeter(Job):
 
 def _blocks(path: Path) -> int:
     try:
-        return path.lstat().st_blocks * 512
+        return machine.allocated_bytes(path.lstat())
     except FileNotFoundError:
         return 0
 
@@ -258,7 +259,7 @@ def _shard_sizes(directory: Path) -> Iterator[int]:
 
 def _added_bytes(directory: Path, entry: os.DirEntry[str], seen: set[int]) -> int:
     status = entry.stat(follow_symlinks=False)
-    size = status.st_blocks * 512
+    size = machine.allocated_bytes(status)
     shard_id = parse_name(entry.name) if status.st_nlink > 1 else None
     if shard_id is None or shard_id.origin == shard_id:
         return size

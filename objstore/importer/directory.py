@@ -12,6 +12,7 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from objstore import machine
 from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Version
 from objstore.importer.report import Report
 from objstore.model.limits import MIB
@@ -150,7 +151,7 @@ def _start_of(path: bytes) -> bytes:
 
 def _open_regular(path: str | bytes, flags: int) -> int:
     """The file may have become a link or a named pipe since it was listed."""
-    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
+    return machine.open_file(path, flags | machine.NO_FOLLOW | machine.NO_WAIT)
 
 
 def content_type(key: bytes) -> str:
@@ -176,7 +177,7 @@ async def _chunks(version: Version, file: BinaryIO, start: int, size: int) -> As
     try:
         for offset in range(start, start + size, _CHUNK_BYTES):
             count = min(_CHUNK_BYTES, start + size - offset)
-            yield await asyncio.to_thread(os.pread, file.fileno(), count, offset)
+            yield await asyncio.to_thread(machine.read_at, file.fileno(), count, offset)
         _require_same(version, file)
     except OSError as error:
         raise _unreadable(error) from error

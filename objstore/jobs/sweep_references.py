@@ -22,6 +22,7 @@ from typing import Final
 
 import msgspec
 
+from objstore import machine
 from objstore.free_space import space_of
 from objstore.jobs.sweep_plan import HashSet, Share, name_hash
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -226,7 +227,7 @@ def _read_checkpoint(folder: Path) -> _Checkpoint | None:
 
 def _write_at(path: Path, offset: int, data: bytes | bytearray) -> None:
     """Replace the end of a file. It may have bytes that no checkpoint covers."""
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
+    with os.fdopen(machine.open_file(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
         file.seek(offset)
         file.write(data)
         file.truncate()

@@ -6,9 +6,7 @@ Beyond that bound, new lines are dropped, counted and reported. The processes of
 
 from __future__ import annotations
 
-import fcntl
 import os
-import select
 import stat
 from collections import defaultdict, deque
 from contextlib import suppress
@@ -19,7 +17,7 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import AuditCounts
@@ -60,9 +58,9 @@ def _open(destination: str) -> int:
     if destination == STDOUT:
         return os.dup(1)
     # O_NONBLOCK makes a FIFO without a reader fail instead of hang.
-    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK
-    descriptor = os.open(destination, flags, 0o640)
-    os.set_blocking(descriptor, True)
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | machine.NO_WAIT
+    descriptor = machine.open_file(destination, flags, 0o640)
+    machine.set_blocking(descriptor, is_blocking=True)
     return descriptor
 
 
@@ -142,12 +140,13 @@ class AuditWriter:
         """Write lines from the front of the buffer. What was not written returns to it."""
         is_file = stat.S_ISREG(os.fstat(self._descriptor).st_mode)
         # A pipe may be shared with the event log, and keeps only writes up to PIPE_BUF together.
-        limit = _FILE_BATCH_BYTES if is_file else select.PIPE_BUF
+        limit = _FILE_BATCH_BYTES if is_file else machine.ATOMIC_PIPE_BYTES
         batch = bytearray(self._lines.popleft())
         while self._lines and len(batch) + len(self._lines[0]) <= limit:
             batch += self._lines.popleft()
         done = 0
-        self._lock(fcntl.LOCK_EX)
+        with suppress(OSError):  # Some destinations have no locks. O_APPEND still applies.
+            machine.lock_range(self._descriptor, waits=True)
         try:
             while done < len(batch):
                 done += os.write(self._descriptor, batch[done:])
@@ -156,7 +155,8 @@ class AuditWriter:
                 done = self._remove_partial_line(batch, done)
             raise
         finally:
-            self._lock(fcntl.LOCK_UN)
+            with suppress(OSError):
+                machine.unlock_ranges(self._descriptor)
             self._lines.extendleft(reversed(bytes(batch[done:]).splitlines(keepends=True)))
             self._written_bytes += done
             self._counts.written += batch.count(b"\n", 0, done)
@@ -167,7 +167,3 @@ class AuditWriter:
         if complete < done:
             os.ftruncate(self._descriptor, os.fstat(self._descriptor).st_size - (done - complete))
         return complete
-
-    def _lock(self, operation: int) -> None:
-        with suppress(OSError):  # Some destinations have no locks. O_APPEND still applies.
-            fcntl.lockf(self._descriptor, operation)

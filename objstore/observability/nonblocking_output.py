@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import errno
 import os
-import select
 import stat
 from typing import IO, Final
+
+from objstore import machine
 
 __all__ = ["NonBlockingOutput"]
 
@@ -28,15 +29,15 @@ class NonBlockingOutput:
     def __init__(self, stream: IO[str]) -> None:
         self._stream = stream
         self._patience_ms = PATIENCE_MS
-        self._reader = _reader_of(stream)
+        self._pipe = _pipe_of(stream)
 
     def write(self, text: str) -> int:
         """Write what can be written; letters that the locale lacks, as their numbers."""
-        if self._reader is None:
+        if self._pipe is None:
             self._write(text)
             return len(text)
         for start in range(0, len(text), PIECE_CHARS):
-            if not self._reader.poll(self._patience_ms):
+            if not machine.wait_writable(self._pipe, self._patience_ms):
                 self._patience_ms = 0
                 break
             self._patience_ms = PATIENCE_MS
@@ -67,14 +68,12 @@ class NonBlockingOutput:
             os.close(nowhere)
 
 
-def _reader_of(stream: IO[str]) -> select.poll | None:
-    """Return what tells whether a stream takes anything; None for a file, which always does."""
+def _pipe_of(stream: IO[str]) -> int | None:
+    """Return the descriptor of a stream that can stall; None for a file, which cannot."""
     try:
         descriptor = stream.fileno()
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
             return None
     except (OSError, ValueError):  # closed, or no file at all
         return None
-    reader = select.poll()
-    reader.register(descriptor, select.POLLOUT)
-    return reader
+    return descriptor

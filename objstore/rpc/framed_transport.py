@@ -374,7 +374,7 @@ async def connect(
     """Open the stream of a connected socket for the length of the block; raise `Unavailable` or `UnknownFormat`."""
     with handed_over(connected):
         stream = FrameStream(
-            *await asyncio.open_unix_connection(sock=connected, limit=_READ_AHEAD_BYTES)
+            *await asyncio.open_connection(sock=connected, limit=_READ_AHEAD_BYTES)
         )
     try:
         local = Hello(PROTOCOL_VERSION, cluster_id, name)

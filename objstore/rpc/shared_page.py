@@ -60,7 +60,7 @@ class PageReader:
     """A child's side. Takes over the descriptor, which it closes."""
 
     def __init__(self, descriptor: int, *, owner_pid: int) -> None:
-        self._map = mmap.mmap(descriptor, WORDS_COUNT * _WORD_BYTES, prot=mmap.PROT_READ)
+        self._map = mmap.mmap(descriptor, WORDS_COUNT * _WORD_BYTES, access=mmap.ACCESS_READ)
         os.close(descriptor)
         self._words = memoryview(self._map).cast("Q")
         self._owner_pid = owner_pid

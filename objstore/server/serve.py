@@ -37,6 +37,7 @@ from objstore.child import start_launcher
 from objstore.clock import SystemClock
 from objstore.config.addresses import host_names, parse_address
 from objstore.config.oidc import role_notices
+from objstore.config.platforms import platform_notices
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.config.sockets import bind
@@ -133,9 +134,9 @@ def run(
     `started_s` is the monotonic time that the banner counts from.
     """
     begun_s = time.monotonic() if started_s is None else started_s
-    if machine.LACKING:
+    if machine.LACKING and machine.is_linux():
         _log.info("machine_lacks", what=", ".join(machine.LACKING))
-    limits, fitted = [*limit_notices()], fit_connections(settings)
+    limits, fitted = [*platform_notices(), *limit_notices()], fit_connections(settings)
     if fitted is not settings:
         settings, most = fitted, fitted.listen.connections_max
         limits.append(

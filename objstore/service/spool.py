@@ -20,7 +20,7 @@ from typing import IO, Final, NamedTuple, TypeVar
 
 import structlog
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.lazy_imports import aead, crypto_errors
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB
@@ -49,11 +49,11 @@ class _Page(NamedTuple):
 
     def write(self, plain: bytes) -> None:
         sealed = self.file.cipher.encrypt(self.nonce, plain, None)
-        if os.pwrite(self.file.descriptor(), sealed, self.slot * _SLOT_BYTES) != len(sealed):
+        if machine.write_at(self.file.descriptor(), sealed, self.slot * _SLOT_BYTES) != len(sealed):
             raise OSError("the drive is full")
 
     def read(self) -> bytes:
-        sealed = os.pread(self.file.descriptor(), _SLOT_BYTES, self.slot * _SLOT_BYTES)
+        sealed = machine.read_at(self.file.descriptor(), _SLOT_BYTES, self.slot * _SLOT_BYTES)
         return self.file.cipher.decrypt(self.nonce, sealed, None)
 
 

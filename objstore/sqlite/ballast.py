@@ -52,14 +52,14 @@ class BallastFile:
         if not size_bytes:
             return
         try:
-            self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._file = machine.open_file(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             drive, file = space_of(self._file), os.fstat(self._file)
         except OSError:
             return
         self._size_bytes_max = drive.total_bytes // SMALL_DRIVE_SHARE
         self._size_bytes = min(size_bytes, self._size_bytes_max)
         self._step_bytes = max(STEP_BYTES_MIN, self._size_bytes // STEPS)
-        self._held_bytes = min(file.st_size, file.st_blocks * 512)
+        self._held_bytes = min(file.st_size, machine.allocated_bytes(file))
         self.allocate_if_due()
 
     @property
@@ -129,10 +129,10 @@ class BallastFile:
         try:
             if self._file < 0:
                 self._database.stat()
-                self._file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+                self._file = machine.open_file(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             if space_of(self._file).free_bytes >= 2 * size_bytes:
                 if not machine.reserve(self._file, size_bytes):
-                    os.pwrite(self._file, bytes(size_bytes), 0)
+                    machine.write_at(self._file, bytes(size_bytes), 0)
                 # Unsynced bytes could exceed a hidden quota. Releasing them would then free no space.
                 if machine.reports_errors_at_sync(self._path.parent):
                     machine.sync_content(self._file)
@@ -144,7 +144,7 @@ class BallastFile:
         self._held_bytes = size_bytes
         try:
             os.ftruncate(self._file, size_bytes)
-            os.fsync(self._file)
+            machine.sync_file(self._file)
         except OSError as error:
             if error.errno in NO_ROOM:
                 self._remove()

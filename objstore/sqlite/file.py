@@ -155,6 +155,11 @@ def close_writer(connection: apsw.Connection) -> None:
     connection.close()
 
 
+def _use_full_syncs(connection: apsw.Connection) -> None:
+    """Make commits and checkpoints flush the drive's cache on macOS (`F_FULLFSYNC`). Other systems ignore this."""
+    _set(connection, fullfsync="ON", checkpoint_fullfsync="ON")
+
+
 def wal_size_bytes(connection: apsw.Connection) -> int:
     """Return the size of a database's WAL file, or 0 if it is missing. At most this many bytes still need a checkpoint."""
     try:
@@ -167,6 +172,7 @@ def _prepare(
     connection: apsw.Connection, path: Path, *, application_id: int, cache_kib: int
 ) -> None:
     _stabilize_plans(connection)
+    _use_full_syncs(connection)
     _set(
         connection,
         page_size=PAGE_BYTES,
@@ -196,7 +202,7 @@ def _make_private(path: Path) -> bool:
     The file holds object data, so it must be private from the start. SQLite gives new `-wal` and `-shm` files the same mode.
     """
     try:
-        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _OWNER_ONLY))
+        os.close(machine.open_file(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, _OWNER_ONLY))
     except FileExistsError:
         mode = path.stat().st_mode
         for end in ("-wal", "-shm"):
@@ -222,7 +228,7 @@ def forget_cached(path: Path) -> None:
         return
     for file in (path, wal):
         with suppress(OSError):  # SQLite will report the same error
-            descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
+            descriptor = machine.open_file(file, os.O_RDWR)
             try:
                 machine.sync_content(descriptor)
             finally:
@@ -256,6 +262,7 @@ def _connect_reader(path: Path, cache_kib: int, locking_mode: str) -> apsw.Conne
         uri = f"{path.absolute().as_uri()}?immutable=1"
         connection = apsw.Connection(uri, flags=flags, vfs=vfs_of(path))
     _stabilize_plans(connection)
+    _use_full_syncs(connection)
     # Readers must not checkpoint. A reader can be the last to close the file if the main process was killed.
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     with _opening(connection):
@@ -280,7 +287,7 @@ def _has_space(path: Path) -> bool:
     try:
         free_bytes = space_of(path.parent).free_bytes
         with suppress(FileNotFoundError):
-            free_bytes += Path(f"{path}-shm").stat().st_blocks * 512
+            free_bytes += machine.allocated_bytes(Path(f"{path}-shm").stat())
     except OSError:
         return True  # opening the file will report the error
     return free_bytes >= INDEX_BYTES

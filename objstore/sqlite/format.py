@@ -21,6 +21,7 @@ import apsw
 import structlog
 from msgspec import Struct, field
 
+from objstore import machine
 from objstore.model.errors import UnknownFormat, check
 from objstore.sqlite.file import sync_directory
 from objstore.sqlite.full_errors import FullErrorTranslator
@@ -135,8 +136,9 @@ def _copy(connection: apsw.Connection, copy: Path) -> None:
     part = copy.with_name(f"{copy.name}{_PART}")
     part.unlink(missing_ok=True)
     try:
-        os.close(os.open(part, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
+        os.close(machine.open_file(part, os.O_CREAT | os.O_EXCL, stat.S_IRUSR | stat.S_IWUSR))
         with closing(apsw.Connection(str(part))) as target, FullErrorTranslator(target):
+            target.pragma("fullfsync", "ON")
             target.pragma("locking_mode", "EXCLUSIVE")  # It then needs no shared memory map.
             with target.backup("main", connection, "main") as backup:
                 while not backup.done:

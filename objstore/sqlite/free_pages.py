@@ -168,7 +168,9 @@ class FreePages:
 
     def _allocated_bytes(self, used_count: int) -> int:
         """Return the space that free pages occupy: the allocated size of the file minus the pages in use."""
-        return max(0, os.fstat(self._descriptor).st_blocks * 512 - used_count * self._page_bytes)
+        return max(
+            0, machine.allocated_bytes(os.fstat(self._descriptor)) - used_count * self._page_bytes
+        )
 
     def _counts(self) -> tuple[int, int]:
         return self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
@@ -187,7 +189,7 @@ class FreePages:
         return True
 
     def _read(self, offset: int, size_bytes: int) -> bytes:
-        data = os.pread(self._descriptor, size_bytes, offset)
+        data = machine.read_at(self._descriptor, size_bytes, offset)
         if len(data) != size_bytes:
             raise OSError("a database is shorter than its header says")
         return data
@@ -197,7 +199,7 @@ def free_leaves(descriptor: int, page_bytes: int) -> Iterator[int]:
     """Yield the numbers of the pages without content in a database file that has passed the integrity check and has no WAL."""
 
     def read(offset: int, size_bytes: int) -> bytes:
-        return os.pread(descriptor, size_bytes, offset)
+        return machine.read_at(descriptor, size_bytes, offset)
 
     header = _Header(*struct.unpack_from(">III", read(0, HEADER_BYTES), 28))
     for trunk in _trunks(read, header, page_bytes):

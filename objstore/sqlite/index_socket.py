@@ -8,13 +8,14 @@ from __future__ import annotations
 import os
 import socket
 import stat
-import struct
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from secrets import token_hex
 from threading import Event, Thread
 from typing import Final
+
+from objstore import machine
 
 __all__ = ["offer_index", "offered_indexes", "remove_sockets"]
 
@@ -27,13 +28,13 @@ def offer_index(path: Path, index: int) -> Iterator[None]:
     """Pass the descriptor `index` to each process that connects. Raises `OSError`, or `RuntimeError` at the limit of threads."""
     database, stopped = path.stat(), Event()
     name = Path(f"{path}-socket-{database.st_ino}-{token_hex(4)}")
-    with socket.socket(socket.AF_UNIX) as listener, ExitStack() as stack:
-        os.fchmod(listener.fileno(), stat.S_IMODE(database.st_mode))
+    with machine.unix_socket() as listener, ExitStack() as stack:
+        machine.set_mode(listener.fileno(), stat.S_IMODE(database.st_mode))
         with _address(name) as address:
             listener.bind(address)
         stack.callback(_remove, name)
         with suppress(OSError):
-            os.chown(name, database.st_uid, database.st_gid, follow_symlinks=False)
+            machine.set_owner(name, database.st_uid, database.st_gid)
         listener.listen()
         arguments = listener.dup(), os.dup(index), stopped
         Thread(target=_serve, args=arguments, name="wal-index", daemon=True).start()
@@ -46,7 +47,7 @@ def _serve(listener: socket.socket, index: int, stopped: Event) -> None:
     while not stopped.is_set():
         try:
             with listener.accept()[0] as peer:
-                socket.send_fds(peer, [b"\1"], [index])
+                machine.send_descriptors(peer, b"\1", [index])
         except OSError:
             stopped.wait(_RETRY_S)
     listener.close()
@@ -57,14 +58,14 @@ def offered_indexes(path: Path, stack: ExitStack) -> Iterator[Path]:
     """Yield a path to the index of each process that responds. It is valid until `stack` closes."""
     database = path.stat()
     for name in path.parent.glob(f"{path.name}-socket-{database.st_ino}-*"):
-        with suppress(OSError), socket.socket(socket.AF_UNIX) as peer, _address(name) as address:
+        with suppress(OSError), machine.unix_socket() as peer, _address(name) as address:
             peer.settimeout(_TIMEOUT_S)
             peer.connect(address)
-            user = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-            for index in socket.recv_fds(peer, 1, 1)[1]:
+            user = machine.peer_user_id(peer)
+            for index in machine.receive_descriptors(peer, 1, 1)[1]:
                 stack.callback(os.close, index)
                 # The peer must not make root write to another user's file.
-                if os.fstat(index).st_uid in {database.st_uid, user[1]}:
+                if os.fstat(index).st_uid in {database.st_uid, user}:
                     yield Path(f"/proc/self/fd/{index}")
 
 
@@ -82,7 +83,7 @@ def _remove(name: Path) -> None:
 @contextmanager
 def _address(name: Path) -> Iterator[str]:
     """Yield a short path to a socket, because an address has at most 107 bytes."""
-    directory = os.open(name.parent, os.O_PATH)
+    directory = machine.open_file(name.parent, machine.ONLY_PATH)
     try:
         yield f"/proc/self/fd/{directory}/{name.name}"
     finally:

@@ -16,11 +16,9 @@ The locked bytes are those of https://sqlite.org/walformat.html#wal_locks.
 from __future__ import annotations
 
 import atexit
-import fcntl
 import os
 import shutil
 import stat
-import struct
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import cache
@@ -119,7 +117,7 @@ class _Hold:
         self._path, self._stack, self._is_offered = path, ExitStack(), False
         finalize(self, self._stack.close)
         self._stack.callback(os.close, os.dup(beside))
-        self._index = _open(self._stack, Path(f"/proc/self/fd/{index}"), os.O_PATH)
+        self._index = _open(self._stack, Path(f"/proc/self/fd/{index}"), machine.ONLY_PATH)
 
     def offer(self) -> None:
         if not self._is_offered:
@@ -157,7 +155,7 @@ def _attach(stack: ExitStack, path: Path, folder: Path) -> _Hold | None:
                 return hold  # This process already has the index.
             for target in set(machine.descriptors_of(placeholder)) - {own}:
                 hold = _install_index(path, folder, target)
-                fcntl.lockf(target, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, _IN_USE_LOCK)
+                machine.lock_range(target, _IN_USE_LOCK, 1, is_shared=True)
                 stack.push(attempt.pop_all())
                 return hold
         sleep(randbelow(_RETRY_MS) / 1000)
@@ -187,7 +185,7 @@ def _install_index(path: Path, folder: Path, target: int) -> _Hold | None:
             _block_recovery(beside)
         found = next(filter(_is_locked, chain([local], offered_indexes(path, stack))), None)
         if found:
-            index = _open(stack, found, os.O_RDWR | (os.O_NOFOLLOW if found == local else 0))
+            index = _open(stack, found, os.O_RDWR | (machine.NO_FOLLOW if found == local else 0))
         elif machine.is_locked_by_others(machine.descriptors_of(path)[0]):
             raise BlockingIOError
         else:
@@ -202,7 +200,7 @@ def _install_index(path: Path, folder: Path, target: int) -> _Hold | None:
 
 
 def _open(stack: ExitStack, file: Path, flags: int) -> int:
-    stack.callback(os.close, descriptor := os.open(file, flags, 0o600))
+    stack.callback(os.close, descriptor := machine.open_file(file, flags, 0o600))
     return descriptor
 
 
@@ -211,11 +209,11 @@ def _create(stack: ExitStack, file: Path, path: Path) -> int:
     try:
         descriptor = _open(stack, file, os.O_RDWR | os.O_CREAT | os.O_EXCL)
     except FileExistsError:
-        return _open(stack, file, os.O_RDWR | os.O_NOFOLLOW)
+        return _open(stack, file, os.O_RDWR | machine.NO_FOLLOW)
     with suppress(OSError):
         database = path.stat()
-        os.fchmod(descriptor, database.st_mode & 0o666)
-        os.fchown(descriptor, database.st_uid, database.st_gid)
+        machine.set_mode(descriptor, database.st_mode & 0o666)
+        machine.set_owner(descriptor, database.st_uid, database.st_gid)
     return descriptor
 
 
@@ -224,8 +222,7 @@ def _block_recovery(descriptor: int) -> None:
 
     It starts at byte 0, which distinguishes it from SQLite's locks.
     """
-    lock = struct.pack("hhqqq", fcntl.F_RDLCK, os.SEEK_SET, 0, _WRITE_LOCK + 1, 0)
-    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, lock)
+    machine.hold_range(descriptor, _WRITE_LOCK + 1)
 
 
 def _is_in_use(index: Path) -> bool:
@@ -234,8 +231,8 @@ def _is_in_use(index: Path) -> bool:
 
 def _is_locked(index: Path) -> bool:
     """Return whether another process uses an index. This drops the locks that this process has on it."""
-    flags = os.O_RDONLY | os.O_NONBLOCK
-    with suppress(FileNotFoundError), os.fdopen(os.open(index, flags), "rb") as file:
+    flags = os.O_RDONLY | machine.NO_WAIT
+    with suppress(FileNotFoundError), os.fdopen(machine.open_file(index, flags), "rb") as file:
         return machine.is_locked_by_others(file.fileno())
     return False
 
@@ -253,7 +250,7 @@ def _folder_of(path: Path) -> Path:
 def _is_trusted(folder: Path, path: Path) -> bool:
     """Return whether the folder belongs to a user who could write the database anyway."""
     found, database = folder.lstat(), path.stat()
-    is_known = found.st_uid in {0, os.geteuid(), database.st_uid}
+    is_known = found.st_uid in {0, machine.user_id(), database.st_uid}
     return stat.S_ISDIR(found.st_mode) and (is_known or bool(database.st_mode & stat.S_IWOTH))
 
 
@@ -265,18 +262,18 @@ def _enter_folder(stack: ExitStack, path: Path) -> Path:
         with suppress(FileExistsError):
             folder.mkdir(0o700)
             with suppress(OSError):  # A command that root runs must not lock the server out.
-                os.chown(folder, owner, -1, follow_symlinks=False)
-        if _lock(stack, folder, fcntl.LOCK_EX):
+                machine.set_owner(folder, owner)
+        if _lock(stack, folder, waits=True):
             if not _is_trusted(folder, path):
                 raise PermissionError(f"{folder} belongs to another user")
             return folder
 
 
-def _lock(stack: ExitStack, folder: Path, operation: int) -> bool:
+def _lock(stack: ExitStack, folder: Path, *, waits: bool) -> bool:
     """Return False if another process has removed the folder."""
     with suppress(FileNotFoundError):
-        descriptor = _open(stack, folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        fcntl.flock(descriptor, operation)
+        descriptor = _open(stack, folder, os.O_RDONLY | machine.ONLY_DIRECTORY | machine.NO_FOLLOW)
+        machine.lock_file(descriptor, waits=waits)
         return os.fstat(descriptor).st_nlink > 0
     return False
 
@@ -290,8 +287,8 @@ def _schedule_cleanup() -> None:
 def _remove_unused() -> None:
     for folder in _root().glob(f"{_PREFIX}*"):
         with suppress(OSError), ExitStack() as stack:
-            is_own = os.geteuid() in {0, folder.lstat().st_uid}
-            is_locked = is_own and _lock(stack, folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_own = machine.user_id() in {0, folder.lstat().st_uid}
+            is_locked = is_own and _lock(stack, folder, waits=False)
             if is_locked and not any(map(_is_in_use, folder.glob(_INDEX_NAME))):
                 shutil.rmtree(folder)
 

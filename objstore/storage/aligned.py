@@ -14,7 +14,6 @@ Buffers are not cleared: callers must expose only the bytes that they filled. Th
 from __future__ import annotations
 
 import ctypes
-import mmap
 from threading import Lock
 from typing import Any, Final
 
@@ -34,7 +33,7 @@ class AlignedBuffers:
     """A pool of page-aligned buffers for direct I/O, allocated from one fixed-size memory mapping."""
 
     def __init__(self, *, arena_bytes: int) -> None:
-        self._arena = _map(arena_bytes)
+        self._arena = machine.private_memory(arena_bytes)
         self._used = bytearray(arena_bytes // _UNIT_BYTES)
         """The allocation map of the buffer pool: one byte for each 64 KiB of the pool, set to 1 while that memory is in use."""
         self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * arena_bytes), {})
@@ -49,7 +48,7 @@ class AlignedBuffers:
             if first >= 0:
                 self._used[first : first + count] = b"\1" * count
         if first < 0:
-            return memoryview(_map(size))
+            return memoryview(machine.private_memory(size))
         lease = self._lease.from_buffer(self._arena)
         lease.units = self._used, first, count
         start = first * _UNIT_BYTES
@@ -79,12 +78,6 @@ def is_aligned(buffer: Buffer) -> bool:
         return False
     address = ctypes.addressof(ctypes.c_char.from_buffer(buffer))
     return address % ALIGNMENT_BYTES == 0
-
-
-def _map(size: int) -> mmap.mmap:
-    region = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    machine.use_large_pages(region)
-    return region
 
 
 BUFFERS: Final = AlignedBuffers(arena_bytes=64 * MIB)

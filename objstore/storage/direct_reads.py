@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Callable
 
@@ -43,14 +42,13 @@ class DirectReads:
 
         Direct I/O also keeps a scrub from evicting frequently read data from the cache.
         """
-        if (flag := self._flag) is not None:
-            flags = fcntl.fcntl(fd, fcntl.F_GETFL)
+        if self._flag is not None:
             try:
-                fcntl.fcntl(fd, fcntl.F_SETFL, flags | flag)
+                machine.set_direct(fd, is_direct=True)
                 return verify_all(fd, shard_id)
             except OSError as error:
                 if error.errno not in NO_DIRECT_IO:
                     raise
                 self._flag = None
-                fcntl.fcntl(fd, fcntl.F_SETFL, flags)
+                machine.set_direct(fd, is_direct=False)
         return verify_all(fd, shard_id)

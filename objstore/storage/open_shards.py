@@ -13,7 +13,6 @@ descriptor is closed. Thread-safe.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -77,19 +76,19 @@ def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
 def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
     """Read up to `size` bytes into an aligned buffer, as direct I/O requires."""
     buffer = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
-    return buffer[: min(size, os.preadv(fd, [buffer], offset))]
+    return buffer[: min(size, machine.read_into(fd, buffer, offset))]
 
 
 def read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:
     """Read and verify the header and checksum table of a shard file."""
-    prefix = decode_prefix(os.pread(fd, PREFIX_BYTES, 0))
+    prefix = decode_prefix(machine.read_at(fd, PREFIX_BYTES, 0))
     check_identity(prefix, shard_id, os.fstat(fd).st_size)
     return prefix
 
 
 def verify_file(path: Path, shard_id: ShardId) -> int:
     """Verify every byte of a shard file at any path, and return its payload size. Raises `OSError` or `Corrupt`."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    fd = machine.open_file(path, os.O_RDONLY)
     try:
         return verify_all(fd, shard_id).payload_bytes
     finally:
@@ -130,7 +129,7 @@ class OpenShard:
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
     def read(self, shard_id: ShardId, start: int, stop: int, flags: int = 0) -> memoryview:
-        """Read and verify a range of the shard's payload, passing `flags` to `os.preadv`.
+        """Read and verify a range of the shard's payload, passing `flags` to `machine.read_into`.
 
         Raises `OSError`, `CorruptShard` or `UnknownFormat`.
         """
@@ -144,11 +143,11 @@ class OpenShard:
         If only part of the range is cached, this raises `CorruptShard`, because the short read looks like a truncated file.
         """
         if machine.READ_AT_ONCE is None:
-            raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+            raise machine.unsupported()
         return self.read(shard_id, start, stop, machine.READ_AT_ONCE)
 
     def _read_prefix(self, shard_id: ShardId) -> ShardPrefix:
-        prefix = decode_prefix(os.pread(self._fd, PREFIX_BYTES, 0))
+        prefix = decode_prefix(machine.read_at(self._fd, PREFIX_BYTES, 0))
         status = os.fstat(self._fd)
         check_identity(prefix, shard_id, status.st_size)
         self._prefix = prefix
@@ -167,7 +166,7 @@ def _file_range(start: int, stop: int) -> tuple[int, int]:
 
 def _pread(fd: int, size: int, offset: int, flags: int = 0) -> memoryview:
     buffer = BUFFERS.take(size)
-    return buffer[: os.preadv(fd, (buffer,), offset, flags)]
+    return buffer[: machine.read_into(fd, buffer, offset, flags)]
 
 
 def _verified(prefix: ShardPrefix, chunks: memoryview, start: int, stop: int) -> memoryview:

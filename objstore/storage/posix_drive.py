@@ -11,7 +11,6 @@ A lock on the identity file prevents two nodes from serving one directory. Other
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -23,7 +22,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from objstore import timeouts, tracing
+from objstore import machine, timeouts, tracing
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
@@ -131,7 +130,7 @@ class PosixDrive:
         if is_overlaid(directory):  # This process only reads.
             shards = _shards_of(directory, identity, settings, system)
             return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
-        lock_fd = _lock(directory, fcntl.LOCK_EX)
+        lock_fd = _lock(directory, is_shared=False)
         try:
             complete_drive(directory, system)
             shards = _shards_of(directory, identity, settings, system)
@@ -416,19 +415,19 @@ def _identity_within(directory: Path, cluster_id: str) -> DriveIdentity:
 def is_served(directory: Path) -> bool:
     """Return whether a server holds the lock on a data directory."""
     try:
-        os.close(_lock(directory, fcntl.LOCK_SH))
+        os.close(_lock(directory, is_shared=True))
     except DriveUnavailable:
         return True
     return False
 
 
-def _lock(directory: Path, kind: int) -> int:
+def _lock(directory: Path, *, is_shared: bool) -> int:
     """Lock a directory's identity file and return the descriptor. Raises `DriveUnavailable`."""
     # Network filesystems need write access for an exclusive lock.
     for access in (os.O_RDONLY, os.O_RDWR):
-        fd = os.open(directory / IDENTITY_NAME, access | os.O_CLOEXEC)
+        fd = machine.open_file(directory / IDENTITY_NAME, access)
         try:
-            _flock(fd, kind)
+            _flock(fd, is_shared=is_shared)
         except BlockingIOError as error:
             os.close(fd)
             raise DriveUnavailable(
@@ -446,13 +445,13 @@ def _lock(directory: Path, kind: int) -> int:
     )
 
 
-def _flock(fd: int, kind: int) -> None:
+def _flock(fd: int, *, is_shared: bool) -> None:
     """Raise `BlockingIOError` if a server has the lock. Wait for a shared lock, which `is_served` holds only for a moment."""
     deadline_s = monotonic() + _PROBE_WAIT_S
     while monotonic() < deadline_s:
         with suppress(BlockingIOError):
-            return fcntl.flock(fd, kind | fcntl.LOCK_NB)
-        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        fcntl.flock(fd, fcntl.LOCK_UN)
+            return machine.lock_file(fd, is_shared=is_shared)
+        machine.lock_file(fd, is_shared=True)
+        machine.unlock_file(fd)
         sleep(0.01)
     raise BlockingIOError

@@ -32,6 +32,7 @@ from typing import Final
 
 import msgspec
 
+from objstore import machine
 from objstore.free_space import NO_ROOM
 from objstore.model.errors import (
     Corrupt,
@@ -510,7 +511,7 @@ class ShardDirectory:
         if self._failure:
             raise DriveUnavailable(self._failure, drive=self._drive_id)
         name = shard_id.name
-        flags = os.O_RDONLY | os.O_CLOEXEC
+        flags = os.O_RDONLY
         try:
             return self._open_file(
                 f"{self._shards}/{directory_name(shard_id)}/{name}", flags | direct
@@ -525,19 +526,19 @@ class ShardDirectory:
             with suppress(OSError):
                 for path in trash_paths(self._root, name):
                     with suppress(FileNotFoundError):
-                        return os.open(path, flags)
+                        return machine.open_file(path, flags)
         self.check_in_service()
         raise ShardMissing("shard is missing from its drive", drive=self._drive_id, shard=name)
 
     def _open_file(self, path: str, flags: int) -> int:
         """Open a file. If the process is out of descriptors, empty the open file cache and retry."""
         try:
-            return os.open(path, flags)
+            return machine.open_file(path, flags)
         except OSError as error:
             if error.errno not in _NO_MORE_FILES:
                 raise
             self._open_shards.evict_all()
-            return os.open(path, flags)
+            return machine.open_file(path, flags)
 
     def _damaged(
         self, shard_id: ShardId, error: OSError | Corrupt, *, counts: bool = True

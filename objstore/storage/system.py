@@ -7,7 +7,6 @@ write. This module only wraps the calls; its callers decide their order and how 
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import shutil
 from collections.abc import Sequence
@@ -35,12 +34,12 @@ class System:
     def open_unnamed(self, directory: Path) -> int:
         """Create an unnamed file (`O_TMPFILE`) in a directory, for writing. Raises `EOPNOTSUPP` if that is unsupported."""
         if machine.UNNAMED is None:
-            raise _missing()
-        return os.open(directory, machine.UNNAMED | os.O_WRONLY | os.O_CLOEXEC, _FILE_MODE)
+            raise machine.unsupported()
+        return machine.open_file(directory, machine.UNNAMED | os.O_WRONLY, _FILE_MODE)
 
     def open_named(self, path: Path) -> int:
-        flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC
-        return os.open(path, flags, _FILE_MODE)
+        flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY
+        return machine.open_file(path, flags, _FILE_MODE)
 
     def allocate(self, fd: int, size_bytes: int) -> None:
         """Preallocate space for a file if the filesystem supports it, so that a full disk is detected before the write."""
@@ -50,7 +49,7 @@ class System:
         """Write all buffers in order, continuing after short writes."""
         rest = [memoryview(buffer) for buffer in buffers]
         while rest:
-            written = os.writev(fd, rest)
+            written = machine.write_buffers(fd, rest)
             while rest and written >= len(rest[0]):
                 written -= len(rest.pop(0))
             if written:
@@ -62,31 +61,29 @@ class System:
         Raises `EINVAL` if a buffer is misaligned or the filesystem lacks direct I/O. After an error, the descriptor is back
         in buffered mode at offset 0, but the file may be partly written.
         """
-        if machine.DIRECT is None:
-            raise _missing()
-        fcntl.fcntl(fd, fcntl.F_SETFL, machine.DIRECT)  # a new file has no other status flags
+        machine.set_direct(fd, is_direct=True)
         try:
             rest = list(buffers)
             offset = 0
             while rest:
-                written = os.pwritev(fd, rest, offset)
+                written = machine.write_buffers_at(fd, rest, offset)
                 offset += written
                 while rest and written >= len(rest[0]):
                     written -= len(rest.pop(0))
                 if written:
                     rest[0] = rest[0][written:]
         except OSError:
-            fcntl.fcntl(fd, fcntl.F_SETFL, 0)
+            machine.set_direct(fd, is_direct=False)
             raise
 
     def write_at(self, fd: int, data: memoryview, offset: int) -> None:
         """Write through the page cache at an offset, continuing after short writes. Empty data makes no system call."""
         while data:
-            written = os.pwrite(fd, data, offset)
+            written = machine.write_at(fd, data, offset)
             data, offset = data[written:], offset + written
 
     def sync(self, fd: int) -> None:
-        os.fsync(fd)
+        machine.sync_file(fd)
 
     def link_unnamed(self, fd: int, path: Path) -> None:
         """Link an unnamed file into a directory. Raises `FileExistsError` instead of replacing a file."""
@@ -102,7 +99,7 @@ class System:
     def rename(self, source: Path, path: Path) -> None:
         """Rename a file or a folder. Between two disks of a union filesystem, a file is copied durably and then removed."""
         try:
-            os.rename(source, path)  # noqa: PTH104 -- one call, no Path object for its result
+            machine.rename(source, path)
         except OSError as error:
             if error.errno != errno.EXDEV or source.is_dir():
                 raise
@@ -118,17 +115,13 @@ class System:
             self.unlink(source)
 
     def unlink(self, path: Path) -> None:
-        os.unlink(path)  # noqa: PTH108 -- consistent with `rename`
+        machine.unlink(path)
 
     def make_directory(self, path: Path) -> None:
-        os.mkdir(path, _DIRECTORY_MODE)  # noqa: PTH102 -- consistent with `rename`
+        os.mkdir(path, _DIRECTORY_MODE)  # noqa: PTH102 -- one call, without pathlib
 
     def close(self, fd: int) -> None:
         os.close(fd)
-
-
-def _missing() -> OSError:
-    return OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
 
 SYSTEM: Final = System()

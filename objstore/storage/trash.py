@@ -18,6 +18,7 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
+from objstore import machine
 from objstore.model.instant import Instant
 from objstore.storage.layout import TRASH_NAME, files_in
 from objstore.storage.origins import Origins
@@ -142,7 +143,7 @@ class Trash:
                 )
                 if seen < status.st_nlink and len(names_seen) < _LINKED_FILES_MAX:
                     names_seen[status.st_ino] = seen
-                size = status.st_blocks * 512 if in_blocks else status.st_size
+                size = machine.allocated_bytes(status) if in_blocks else status.st_size
                 yield size if seen >= status.st_nlink else 0
 
     def _close_folder(self, time: int, now: int) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -36,7 +35,7 @@ def probe_volume(directory: Path) -> None:
             )
         stack.callback(path.unlink)
         try:
-            fcntl.lockf(stack.enter_context(path.open("wb")), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            machine.lock_range(stack.enter_context(path.open("wb")).fileno())
         except OSError as error:
             if error.errno in {errno.ENOLCK, *machine.UNSUPPORTED}:
                 raise DriveUnavailable(NO_LOCKS, drive=str(directory)) from error

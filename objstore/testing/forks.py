@@ -11,10 +11,8 @@ import errno
 import hashlib
 import json
 import os
-import signal
 import socket
 import subprocess
-import sys
 import threading
 import uuid
 import warnings
@@ -25,6 +23,7 @@ from pathlib import Path
 from time import sleep
 from typing import Final, Protocol
 
+from objstore import machine
 from objstore.testing.aws_sessions import read_ahead
 from objstore.testing.process.fork_server import WIRE_INTEGER, is_same_user
 from objstore.testing.program import command_line, inherited_environment
@@ -90,7 +89,7 @@ class ForkedProcess:
             except (BlockingIOError, TimeoutError):
                 return None
             # If the fork server died, the server exits as soon as its control socket is closed.
-            self.returncode = WIRE_INTEGER.unpack(told)[0] if told else -signal.SIGKILL
+            self.returncode = WIRE_INTEGER.unpack(told)[0] if told else machine.KILLED
             _keep(self._name, self._connection)
         return self.returncode
 
@@ -162,11 +161,8 @@ def warm_up() -> None:
 
 def _name(launch: list[str]) -> str:
     """Return the socket name of this run's fork server. Each set of resource limits has its own."""
-    import resource  # noqa: PLC0415 - Windows lacks it, and must be able to import the kit
-
-    limits = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
     run = os.environ.get(_RUN) or f"{_OWN_RUN}-{os.getpid()}"
-    facts = (run, *launch, *map(str, map(resource.getrlimit, limits)))
+    facts = (run, *launch, *map(str, machine.all_limits()))
     return "\0objstore-" + hashlib.sha256("\0".join(facts).encode()).hexdigest()[:32]
 
 
@@ -175,10 +171,10 @@ _starts: Counter[str] = Counter()
 
 def _connected(name: str, launch: list[str], environment: Mapping[str, str]) -> socket.socket:
     """Connect to this run's fork server, and start it if there is none. Raises `OSError`."""
-    if sys.platform != "linux":
+    if not machine.is_linux():
         raise OSError(errno.ENOTSUP, "the fork server needs abstract sockets")
     for _ in range(_ATTEMPTS):
-        connection = socket.socket(socket.AF_UNIX)
+        connection = machine.unix_socket()
         CLOSED_IN_CHILDREN.add(connection)
         try:
             _connect(connection, name, launch, environment)
@@ -199,26 +195,12 @@ def _connect(
         with warnings.catch_warnings(action="ignore"):  # of pytest-socket, before it refuses
             connection.connect(name)
     except ConnectionRefusedError:
-        with socket.socket(socket.AF_UNIX) as listener:
+        with machine.unix_socket() as listener:
             listener.bind(name)
             listener.listen()
             connection.connect(name)  # it ends when nobody is connected
-            _start(launch, environment, listener.fileno())
-
-
-def _start(launch: list[str], environment: Mapping[str, str], listener: int) -> None:
-    """Start the fork server. All workers share it, so no `Popen` object may expect it to exit with this process."""
-    nothing = (os.O_RDWR, 0)
-    os.posix_spawn(
-        launch[0],
-        launch,
-        environment,
-        setsid=True,
-        file_actions=[
-            (os.POSIX_SPAWN_DUP2, listener, 0),
-            *((os.POSIX_SPAWN_OPEN, number, os.devnull, *nothing) for number in (1, 2)),
-        ],
-    )
+            # All workers share it, so no `Popen` object may expect it to exit with this process.
+            machine.spawn_session(launch, environment, listener.fileno())
 
 
 def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:
@@ -226,7 +208,7 @@ def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) 
     if not is_same_user(connection):
         raise PermissionError
     connection.settimeout(_START_S)
-    sent = socket.send_fds(connection, [message], files)
+    sent = machine.send_descriptors(connection, message, files)
     connection.sendall(message[sent:])
     read_ahead()  # the other process may still be importing
     told = connection.recv(WIRE_INTEGER.size, socket.MSG_WAITALL)

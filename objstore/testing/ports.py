@@ -12,6 +12,8 @@ import socket
 from collections import deque
 from typing import Final
 
+from objstore import machine
+
 __all__ = ["free_port", "give_back"]
 
 _PORTS: Final = range(20_000, 32_000)
@@ -45,7 +47,7 @@ def give_back(port: int) -> None:
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # Ignore closed connections.
+        machine.ignore_closed_connections(probe)
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:

@@ -14,11 +14,8 @@ import atexit
 import contextlib
 import json
 import os
-import shutil
-import signal
 import ssl
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,6 +27,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
+from objstore import machine
 from objstore.testing.arrangements import Arrangements
 from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.aws_sessions import new_session, read_ahead
@@ -120,6 +118,8 @@ class S3Server(Arrangements):
         self._modes = ("synced" if syncs else "unsynced") + (",lenient" if lenient else "")
         self._modes += ",aws_rules" if aws_rules else ""
         self._process: ServerProcess | None = None
+        self._pid = 0
+        """The ID of the server itself. On Windows, `_process` can be the launcher of a virtual environment."""
         self._link: ServerLink | None = None
         self._owner_pid = os.getpid()
         self.log_path = self._scratch / "server.log"
@@ -141,7 +141,7 @@ class S3Server(Arrangements):
         """Process ID of the running server."""
         if self._process is None:
             raise ServerFailed("server is not running")
-        return self._process.pid
+        return self._pid
 
     def _keys_of(self, user: str | None) -> tuple[str, str]:
         if user is None:
@@ -210,16 +210,10 @@ class S3Server(Arrangements):
             return True
         if self._is_owner:
             return self._process.poll() is not None
-        try:
-            os.kill(self._process.pid, 0)
-        except ProcessLookupError:
-            return True
-        return False
+        return not machine.is_running(self._pid)
 
     def start(self) -> Self:
         """Start the server unless it is running, and wait until it is ready. Raises `ServerFailed`."""
-        if sys.platform == "win32":
-            raise ServerFailed("the S3 server does not run on Windows: run this test in WSL 2")
         if not self.has_ended:
             return self
         if not self._scratch.exists():
@@ -230,7 +224,7 @@ class S3Server(Arrangements):
         directories = [str(directory) for directory in self.directories]
         address = ["--address", f"127.0.0.1:{self._port}"]
         link = self._link = ServerLink()
-        with self.log_path.open("ab") as log, link.theirs:
+        with self.log_path.open("ab") as log, os.fdopen(link.theirs, "rb", 0) as theirs:
             self._process = self._launched(
                 [
                     self._modes,
@@ -239,8 +233,9 @@ class S3Server(Arrangements):
                     *address,
                     *self._options(),
                 ],
-                (link.theirs.fileno(), log.fileno()),
+                (theirs.fileno(), log.fileno()),
             )
+        self._pid = self._process.pid
         try:
             read_ahead()
             self._wait_ready(link, self._process)
@@ -265,7 +260,7 @@ class S3Server(Arrangements):
             stdin=link,
             stdout=log,
             stderr=log,
-            start_new_session=True,
+            **machine.own_group(),
         )
 
     def _upload_seed(self) -> None:
@@ -314,9 +309,9 @@ class S3Server(Arrangements):
     def stop(self) -> int:
         """Stop the server gracefully (SIGTERM, then SIGKILL after a timeout), and return its exit code."""
         process = self._process
-        if process is None or not self._is_owner:
+        if process is None or self._link is None or not self._is_owner:
             return 0
-        process.send_signal(signal.SIGTERM)
+        self._link.ask_to_stop()
         try:
             code = process.wait(_STOP_DEADLINE_S)
         except subprocess.TimeoutExpired as error:
@@ -331,9 +326,7 @@ class S3Server(Arrangements):
         if process is None or not self._is_owner:
             return
         if process.returncode is None:  # else its number may be that of another process by now
-            # Somebody else collected it; a Mac refuses to signal what has ended already.
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
+            machine.kill_group(self._pid)
             process.wait()
         self._forget()
 
@@ -409,7 +402,7 @@ class S3Server(Arrangements):
             if self in _unclosed and self._has_own_port:
                 give_back(self._port)
             _unclosed.discard(self)
-            shutil.rmtree(self._scratch, ignore_errors=True)
+            machine.remove_folder(self._scratch)
 
     def _options(self) -> list[str]:
         options = [option for name in self._buckets for option in ("--bucket", name)]
@@ -432,7 +425,7 @@ class S3Server(Arrangements):
     def _wait_ready(self, link: ServerLink, process: ServerProcess) -> None:
         """Wait until the process reports readiness on its control link. Another program could be responding on its port."""
         try:
-            link.receive(_START_DEADLINE_S)
+            self._pid = link.receive(_START_DEADLINE_S)["pid"]
         except ServerSilent as error:
             try:
                 code = process.wait(_END_S)

@@ -1,4 +1,4 @@
-"""The test kit's end of the control socket to a test server: status reports, calls and liveness.
+"""The test kit's end of the control channel to a test server: status reports, calls and liveness.
 
 A server exits when the last holder of this end is gone. A forked child closes its copy at once: it did not start the server, so
 it must neither stop it nor keep it alive.
@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import threading
 import weakref
 from contextlib import suppress
 from typing import Any, Final
+
+from objstore import machine
 
 __all__ = ["CLOSED_IN_CHILDREN", "ServerLink", "ServerSilent"]
 
 _READ_BYTES = 65_536
 
 
-CLOSED_IN_CHILDREN: Final[weakref.WeakSet[socket.socket]] = weakref.WeakSet()
+CLOSED_IN_CHILDREN: Final[weakref.WeakSet[machine.Channel]] = weakref.WeakSet()
 """What ties a server to the process that started it, and to no fork of that."""
 
 
@@ -31,17 +32,18 @@ class ServerLink:
     """One server process, as its owner talks to it."""
 
     def __init__(self) -> None:
-        self._socket, self.theirs = socket.socketpair()
+        self._channel, self.theirs = machine.open_channel()
+        """The server's end, a descriptor that the caller must close."""
         self._received = b""
         self._using = threading.Lock()
-        CLOSED_IN_CHILDREN.add(self._socket)
+        CLOSED_IN_CHILDREN.add(self._channel)
 
     def receive(self, timeout_s: float) -> dict[str, Any]:
         """Return the next message. Raises `ServerSilent`."""
-        self._socket.settimeout(timeout_s)
+        self._channel.settimeout(timeout_s)
         while b"\n" not in self._received:
             try:
-                piece = self._socket.recv(_READ_BYTES)
+                piece = self._channel.recv(_READ_BYTES)
             except OSError as error:
                 raise ServerSilent(str(error)) from error
             if not piece:
@@ -55,15 +57,19 @@ class ServerLink:
         """Send a call and return its answer. Raises `ServerSilent`."""
         with self._using:
             try:
-                self._socket.sendall(json.dumps({"ask": what, **arguments}).encode() + b"\n")
+                self._channel.sendall(json.dumps({"ask": what, **arguments}).encode() + b"\n")
             except OSError as error:
                 raise ServerSilent(str(error)) from error
             return self.receive(timeout_s)
 
+    def ask_to_stop(self) -> None:
+        """Have the server handle SIGTERM. Windows cannot send that signal to another process."""
+        with suppress(OSError):  # It has already exited.
+            self._channel.sendall(b'{"stop": true}\n')
+
     def close(self) -> None:
         """Let go of the server."""
-        self.theirs.close()
-        self._socket.close()
+        self._channel.close()
 
 
 def _let_go_in_child() -> None:

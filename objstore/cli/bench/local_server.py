@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from objstore import machine
 from objstore.cli.healthcheck import ask_readiness
 from objstore.model.startup import StartupError
 
@@ -111,8 +112,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
         try:
             process.wait(_STOP_DEADLINE_S)
         except subprocess.TimeoutExpired:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+            machine.kill_group(process.pid)
             process.wait()
 
 

@@ -6,7 +6,6 @@ is still the same. The list is a file, so the same holds for a cleanup that resu
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import shutil
@@ -18,6 +17,7 @@ from typing import Final
 
 import xxhash
 
+from objstore import machine
 from objstore.cli.output import suggest
 from objstore.cli.swap.comparison import first_file_not_in_store
 from objstore.cli.swap.findings import UNFINISHED, Findings
@@ -136,9 +136,9 @@ class _Drive:
     def __init__(self, directory: Path, record: ImportRecord, locks: ExitStack) -> None:
         self.volume, self._record, self._list = volume_of(directory), record, directory / _LIST_NAME
         system = self.volume / (MINIO_NAME if has_minio_data(self.volume) else REMOVING_NAME)
-        locks.callback(os.close, lock := os.open(system, os.O_RDONLY))
+        locks.callback(os.close, lock := machine.open_file(system, os.O_RDONLY))
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            machine.lock_file(lock)
         except BlockingIOError as error:
             raise StartupError("another cleanup is running", next_step="wait for it") from error
         except OSError:
@@ -170,7 +170,7 @@ class _Drive:
                 if self._walk(file.write) != self._verified:
                     return False
                 file.flush()
-                os.fsync(file.fileno())
+                machine.sync_file(file.fileno())
             unfinished.replace(self._list)
         finally:
             unfinished.unlink(missing_ok=True)

@@ -126,7 +126,7 @@ def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
     try:
         for content in contents:
             descriptors.append(machine.shared_memory(len(content)))
-            os.pwrite(descriptors[-1], content, 0)
+            machine.write_at(descriptors[-1], content, 0)
         yield tuple(descriptors)
     finally:
         for descriptor in descriptors:

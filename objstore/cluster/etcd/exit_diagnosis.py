@@ -117,7 +117,7 @@ def host_problem(directory: Path) -> str:
             return f"{directory} has less than {FREE_BYTES_MIN // MIB} MiB free"
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             file.write(b"\0")
-            mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
+            mmap.mmap(file.fileno(), 1, access=mmap.ACCESS_READ).close()
     except OSError as error:
         if error.errno == errno.ENODEV:
             return f"etcd needs shared memory maps (mmap) in {directory}: remove direct_io, or set cache.files=partial"

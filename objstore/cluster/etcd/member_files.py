@@ -13,12 +13,12 @@ All operations block.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
 from shutil import rmtree
 from typing import Final, NamedTuple
 
+from objstore import machine
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.sqlite.file import sync_directory
 
@@ -194,6 +194,6 @@ def _write(marker: Path, text: str) -> None:
     with staged.open("w", encoding="ascii") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        machine.sync_file(file.fileno())
     staged.replace(marker)
     sync_directory(marker.parent)

@@ -54,7 +54,7 @@ def read_state(data_directory: Path) -> StoredState:
     try:
         with (
             (data_directory / "member" / "snap" / "db").open("rb") as file,
-            mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data,
+            mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data,
         ):
             return decode_state(data)
     except (OSError, ValueError):

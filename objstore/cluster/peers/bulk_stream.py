@@ -13,7 +13,6 @@ All calls block. TLS runs without the GIL, and payloads are read directly into t
 from __future__ import annotations
 
 import os
-import select
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
@@ -116,9 +115,7 @@ class BulkStream:
 
         A peer sends no data between requests, so a readable socket means that the connection has ended.
         """
-        readable = select.poll()  # `select.select` rejects descriptors from 1,024 on.
-        readable.register(self._socket, select.POLLIN)
-        return self._socket.pending() > 0 or bool(readable.poll(0))
+        return self._socket.pending() > 0 or bool(machine.wait_readable([self._socket.fileno()], 0))
 
     def send_handshake(self, handshake: Handshake) -> None:
         handshake = msgspec.structs.replace(handshake, seals_payloads=True)

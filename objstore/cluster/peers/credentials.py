@@ -170,7 +170,7 @@ def _load_chain(context: ssl.SSLContext, chain: bytes) -> None:
     """
     descriptor = machine.shared_memory(len(chain))
     try:
-        os.pwrite(descriptor, chain, 0)
+        machine.write_at(descriptor, chain, 0)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")
     finally:
         os.close(descriptor)

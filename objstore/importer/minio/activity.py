@@ -7,7 +7,6 @@ which `activity_stamp` detects.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 from collections.abc import Iterator, Sequence
@@ -15,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from objstore import machine
 from objstore.config.minio.variables import parse_env_file
 from objstore.config.minio.volumes import expand
 from objstore.config.volumes import MINIO_NAME
@@ -53,7 +53,7 @@ def activity_stamp(paths: Sequence[Path]) -> object:
 def _modified_ns(folder: Path) -> int | None:
     with suppress(OSError):
         # Opening the folder makes an NFS client revalidate its cached attributes.
-        os.close(os.open(folder, os.O_RDONLY | os.O_DIRECTORY))
+        os.close(machine.open_file(folder, os.O_RDONLY | machine.ONLY_DIRECTORY))
         return folder.stat().st_mtime_ns
     return None
 
@@ -70,7 +70,7 @@ def _is_locked(drive: Path) -> bool:
     """A server of the plain-file layout holds a shared lock."""
     try:
         with (drive / MINIO_NAME / "format.json").open("rb") as file:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            machine.lock_file(file.fileno())
     except OSError as error:
         return isinstance(error, BlockingIOError)
     return False

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Final
 
+from objstore import machine
 from objstore.model.limits import MIB
 
 __all__ = ["ABSENT", "File", "Found", "load", "read_small", "walk"]
@@ -47,9 +48,9 @@ def read_small(path: bytes) -> bytes | None:
 
 
 def _read(path: bytes, offset: int, size: int) -> bytes:
-    number = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # It may be a named pipe.
+    number = machine.open_file(path, os.O_RDONLY | machine.NO_WAIT)  # It may be a named pipe.
     try:
-        return os.pread(number, size, offset)
+        return machine.read_at(number, size, offset)
     finally:
         os.close(number)
 

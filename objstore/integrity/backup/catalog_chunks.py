@@ -91,7 +91,9 @@ def _pages(path: Path, *, skips_free: bool) -> Iterator[Chunk]:
             is_free[number // 8] |= 1 << number % 8
         for number in range(1, last + 1):
             if not is_free[number // 8] & 1 << number % 8:
-                yield Chunk(number, os.pread(file.fileno(), PAGE_BYTES, (number - 1) * PAGE_BYTES))
+                yield Chunk(
+                    number, machine.read_at(file.fileno(), PAGE_BYTES, (number - 1) * PAGE_BYTES)
+                )
             elif number == last:
                 yield Chunk(number, bytes(PAGE_BYTES))  # gives the restored file its size
             if number % _RELEASED_PAGES == 0:

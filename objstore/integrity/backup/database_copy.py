@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
+from objstore import machine
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.consensus import decode_membership
 from objstore.machine import ThreadPool, give_back
@@ -180,7 +181,7 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
 
 def _copy(source: apsw.Connection, path: Path) -> None:
     """Copy a database and end its read transaction. The server's WAL grows until then, so all other work comes later."""
-    os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
+    os.close(machine.open_file(path, os.O_CREAT | os.O_EXCL, stat.S_IRUSR | stat.S_IWUSR))
     with closing(apsw.Connection(str(path))) as target:
         try:
             has_holes, scanned_bytes = source.pragma("freelist_count") > _PAGES, 0

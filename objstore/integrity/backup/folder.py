@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 from collections.abc import Callable, Iterator
@@ -13,6 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from objstore import machine
 from objstore.clock import SystemClock
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.integrity.backup.manifest import (
@@ -87,7 +87,7 @@ def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -
             backup = fill(part, made)
             earlier = (other.sequence + 1 for _, other in backups_in(to, backup.manifest.store))
             manifest = replace(backup.manifest, sequence=max([made, *earlier]))
-            os.sync()
+            machine.sync_everything(part)
             write_manifest(part, manifest)
             part.rename(folder)
         except BaseException:
@@ -135,7 +135,7 @@ def backup_errors(to: Path) -> Iterator[None]:
 @contextmanager
 def _locked(to: Path) -> Iterator[None]:
     """Lock the folder against concurrent backups, if its filesystem can lock a directory."""
-    with lock_folder(to, fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free:
+    with lock_folder(to) as is_free:
         if not is_free:
             raise StartupError(f"another backup to {to} is in progress")
         yield

@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 import apsw
 import xxhash
 
+from objstore import machine
 from objstore.integrity.backup.file_errors import writing
 from objstore.model.limits import MIB
 
@@ -38,7 +39,7 @@ _OPEN_PACKS_MAX: Final = 64
 _INDEX_CACHE_KIB: Final = 16 * 1024
 _ENTRY: Final = struct.Struct("<IqIII")
 _CRC_BYTES: Final = 4
-_NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+_NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 
 OnDamage = Callable[[str], object]
 
@@ -108,8 +109,8 @@ class _PackReader:
                 if len(self._open) >= _OPEN_PACKS_MAX:
                     os.close(self._open.pop(next(iter(self._open))))
                 path = self._folder_of(entry.pack) / _pack_name(entry.pack)
-                self._open[entry.pack] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-            data = os.pread(self._open[entry.pack], entry.size_bytes, entry.offset)
+                self._open[entry.pack] = machine.open_file(path, os.O_RDONLY)
+            data = machine.read_at(self._open[entry.pack], entry.size_bytes, entry.offset)
         except OSError:
             return None
         return data if len(data) == entry.size_bytes else None
@@ -251,4 +252,4 @@ def _pack_name(number: int) -> str:
 
 
 def _private(path: str | Path, flags: int) -> int:
-    return os.open(path, flags, 0o600)
+    return machine.open_file(path, flags, 0o600)

@@ -16,6 +16,7 @@ from typing import NamedTuple
 import apsw
 import msgspec
 
+from objstore import machine
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
@@ -105,7 +106,8 @@ def restore_backup(
             Restored(manifest, shards, damaged, [], [], []), folder, places, faults
         )
         pause_restored_store(places.values())
-        os.sync()
+        for place in places.values():
+            machine.sync_everything(place)
         # Surviving nodes of a cluster must never take the restored store for their own.
         store = os.urandom(16).hex() if as_new or manifest.is_cluster else manifest.store
         _found(restored.manifest, places, store)

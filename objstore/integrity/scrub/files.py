@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Any, Final
 
 import apsw
 
+from objstore import machine
 from objstore.integrity.scrub.calls import FileResult, PartitionSummary
 from objstore.metadata.replicas.trust import is_damage
 from objstore.metadata.sqlite.row_verifier import verify_counters, verify_structure
@@ -70,8 +70,8 @@ def check_range(connection: apsw.Connection, offset: int) -> FileResult:
     size, read_bytes = path.stat().st_size, 0
     for descriptor in descriptors_of(path)[:1]:
         try:
-            os.posix_fadvise(descriptor, offset, _RANGE_BYTES, os.POSIX_FADV_DONTNEED)
-            read_bytes = len(os.pread(descriptor, _RANGE_BYTES, offset))
+            machine.forget_pages(descriptor, offset, _RANGE_BYTES)
+            read_bytes = len(machine.read_at(descriptor, _RANGE_BYTES, offset))
         except OSError as error:
             raise CorruptRecord(f"the drive cannot read the file: {error.strerror}") from error
     if read_bytes and offset + read_bytes < size:

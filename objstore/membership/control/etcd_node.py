@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -249,7 +247,7 @@ class EtcdNode:
         if self._member is not None and self._member.pid:
             machine.release_ports(self._member.pid)
             with suppress(ProcessLookupError):
-                os.kill(self._member.pid, signal.SIGKILL)
+                machine.kill_process(self._member.pid)
         await self.process.end()
 
     def set_aside(self, folder: Path) -> None:

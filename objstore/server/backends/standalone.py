@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -81,14 +81,14 @@ async def _exclude_commands(process: Process, paths: Sequence[Path]) -> ExitStac
 
     Such a command locks the `shards` folders too. That tells it from another server, which is an error.
     """
-    kind = fcntl.LOCK_NB | (fcntl.LOCK_SH if process.mode is Mode.SERVER else fcntl.LOCK_EX)
+    lock = partial(lock_folder, is_shared=process.mode is Mode.SERVER)
     folders = await asyncio.to_thread(
         lambda: {path.resolve() / SHARDS_NAME for path in responding(paths)}
     )
     step = process.readiness.step
     while True:
         with ExitStack() as locks:
-            if all(locks.enter_context(lock_folder(folder, kind)) for folder in folders):
+            if all(locks.enter_context(lock(folder)) for folder in folders):
                 process.readiness.step = step
                 return locks.pop_all()
         if process.mode is not Mode.SERVER:

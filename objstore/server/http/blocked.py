@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import select
 import socket
 import ssl
 from collections.abc import Sequence
@@ -11,6 +10,7 @@ from contextlib import ExitStack, suppress
 from time import monotonic, sleep
 from typing import Final
 
+from objstore import machine
 from objstore.server.http.head import error_answer
 
 __all__ = ["reject_waiting"]
@@ -23,11 +23,8 @@ _CAUSE: Final = "blocked, probably by a drive that hangs"
 
 def reject_waiting(ports: Sequence[socket.socket], tls: ssl.SSLContext | None) -> None:
     """Wait briefly for a connection on the listening sockets, and respond to its request with 503."""
-    poll = select.poll()
     listening = {port.fileno(): port for port in ports if port.fileno() >= 0}
-    for descriptor in listening:
-        poll.register(descriptor, select.POLLIN)
-    for descriptor, _ in poll.poll(_WAIT_S * 1000):
+    for descriptor in machine.wait_readable(listening, _WAIT_S):
         try:
             connection, _ = listening[descriptor].accept()
         except OSError:  # If no descriptor is free, the socket stays readable.

@@ -147,7 +147,7 @@ class HttpConnection(HttpToolsProtocol):
             CLIENT: self,
         }
         connected = transport.get_extra_info("socket")
-        if connected is not None and connected.family != socket.AF_UNIX:
+        if connected is not None and connected.family in {socket.AF_INET, socket.AF_INET6}:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if limits.is_many(len(self.connections)):
                 machine.limit_unsent_bytes(connected, UNSENT_BYTES_MAX)

@@ -18,6 +18,7 @@ from typing import Any, cast
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
+from objstore import machine
 from objstore.config.settings import ListenSettings
 from objstore.model.instant import Clock
 from objstore.scheduling.fair_queue import WAIT_S_MAX
@@ -25,7 +26,6 @@ from objstore.server.http.capacity import ConnectionLimits, ConnectionMemory
 from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
-from objstore.server.process.allocator import return_freed_memory
 from objstore.tasks import until_tick
 
 __all__ = ["AsgiApp", "Listener"]
@@ -267,7 +267,7 @@ class Listener:
             # Blocks have mappings of their own, so they cannot reuse the heap that connections have freed.
             is_loaded = 3 * budget.used_bytes > budget.total_bytes
             if is_loaded or was_loaded or now_s - trimmed_s >= _TRIM_EVERY_S:
-                return_freed_memory()
+                machine.return_freed_memory()
                 trimmed_s = now_s
             was_loaded = is_loaded
 

@@ -10,15 +10,15 @@ rises for hours under a steady load. The threads rarely wait for that heap, beca
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import threading
 from typing import Final
 
+from objstore import machine
 from objstore.model.limits import MIB
 from objstore.server.process.resource_limits import address_space_limit
 
-__all__ = ["keep_freed_memory", "return_freed_memory", "settle_objects"]
+__all__ = ["keep_freed_memory", "settle_objects"]
 
 _KEPT_BYTES: Final = 32 * MIB
 _OWN_MAPPING_BYTES_MIN: Final = 8 * MIB
@@ -31,9 +31,6 @@ _TRIM_THRESHOLD, _TOP_PAD, _MMAP_THRESHOLD, _ARENA_MAX = -1, -2, -3, -8  # of ma
 
 def keep_freed_memory() -> bool:
     """Tell the allocator to keep what is freed; return whether it understood. For the whole process, at its start."""
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is None:
-        return False
     if address_space_limit():
         threading.stack_size(_SMALL_STACK_BYTES)  # By default, each thread maps 8 MiB.
     wanted = (
@@ -42,13 +39,7 @@ def keep_freed_memory() -> bool:
         (_TRIM_THRESHOLD, _KEPT_BYTES),
         (_TOP_PAD, _GROWTH_BYTES),
     )
-    return all(mallopt(name, value) for name, value in wanted)
-
-
-def return_freed_memory() -> None:
-    """Give the free pages inside the heap back to the kernel. Closed TLS connections leave many."""
-    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
-        trim(0)
+    return all(machine.tune_allocator(name, value) for name, value in wanted)
 
 
 def settle_objects() -> None:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import os
 import re
-import resource
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 from typing import Final, NamedTuple
 
+from objstore import machine
 from objstore.model.limits import KIB
 from objstore.model.startup import StartupError
 
@@ -49,10 +49,10 @@ class ResourceLimits(NamedTuple):
 def resource_limits(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> ResourceLimits:
     """Return the current limits. A limit that cannot be read is ignored."""
     cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
-    tasks = [*_limits(_directories("pids", groups, own), "pids.max"), *_soft(resource.RLIMIT_NPROC)]
+    tasks = [*_limits(_directories("pids", groups, own), "pids.max"), *machine.soft_limits("NPROC")]
     return ResourceLimits(
         cpus=min([cpus or 1, *_cpu_quotas(_directories("cpu", groups, own))]),
-        memory_bytes=memory_limit(groups, own) or _physical_bytes(),
+        memory_bytes=memory_limit(groups, own) or machine.physical_bytes(),
         tasks=min(tasks, default=None),
     )
 
@@ -72,28 +72,20 @@ def memory_limit(
         limits += map(
             int, re.findall(r"hierarchical_memory_limit (\d+)", _read(directory / "memory.stat"))
         )
-    return min((one for one in limits if 0 < one < _physical_bytes()), default=None)
+    return min((one for one in limits if 0 < one < machine.physical_bytes()), default=None)
 
 
 def address_space_limit() -> int | None:
     """Return the bytes that each process may map (`ulimit -v` and `-d`), whether or not it uses them."""
-    return min(_soft(resource.RLIMIT_AS, resource.RLIMIT_DATA), default=None)
+    return min(machine.soft_limits("AS", "DATA"), default=None)
 
 
 def limit_notices() -> Iterator[str]:
     """Yield a banner line for each limit that no default can fit."""
-    for seconds in _soft(resource.RLIMIT_CPU):
+    for seconds in machine.soft_limits("CPU"):
         yield f"LIMIT         a process is killed after {seconds} s of CPU time (ulimit -t, LimitCPU=)"
-    for size in _soft(resource.RLIMIT_FSIZE):
+    for size in machine.soft_limits("FSIZE"):
         yield f"LIMIT         the store is full when a file reaches {size // KIB} KiB (ulimit -f, LimitFSIZE=)"
-
-
-def _soft(*kinds: int) -> list[int]:
-    return [soft for soft, _ in map(resource.getrlimit, kinds) if soft != resource.RLIM_INFINITY]
-
-
-def _physical_bytes() -> int:
-    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
 def _cpu_quotas(directories: Iterator[Path]) -> Iterator[float]:

@@ -19,7 +19,7 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.child import kill_children
 from objstore.server.process.terminal import StartTerminal
 from objstore.server.process.watchdog import Watchdog
@@ -41,7 +41,7 @@ _POLL_S: Final = 0.1
 _FLUSH_S: Final = 1.0
 """The time for writing the last lines of the log."""
 _SIGNALLED: Final = 128
-_HANDLED: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+_HANDLED: Final = (*machine.STOP_SIGNALS, *machine.HANG_UP_SIGNALS)
 
 _log = structlog.get_logger("objstore.serve")
 
@@ -103,7 +103,7 @@ class ShutdownSignals:
                 reload()
 
         def on_signal(number: int) -> None:
-            if number == signal.SIGHUP:
+            if number in machine.HANG_UP_SIGNALS:
                 loop.call_soon_threadsafe(hang_up, context=context)
             elif self._is_ending:
                 os._exit(_SIGNALLED + number)  # every acknowledged write is durable already
@@ -122,7 +122,10 @@ class ShutdownSignals:
             with Watchdog(_HANDLED, on_signal, while_blocked).running():
                 yield
         finally:
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # what is left to tidy up is tidied up
+            for (
+                number
+            ) in machine.HANG_UP_SIGNALS:  # It must not interrupt the rest of the shutdown.
+                signal.signal(number, signal.SIG_IGN)
 
     def _ask(self) -> None:
         if self.asked.is_set():

@@ -14,6 +14,8 @@ from collections.abc import Iterator, MutableMapping
 from contextlib import contextmanager, suppress
 from typing import Final, Self
 
+from objstore import machine
+
 __all__ = ["Supervisor"]
 
 BEAT_S: Final = 5.0
@@ -68,7 +70,7 @@ class Supervisor:
     def _tell(self, *lines: str) -> None:
         if not self._address:
             return
-        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        with suppress(OSError), machine.unix_socket(socket.SOCK_DGRAM) as sender:
             sender.setblocking(False)
             sender.sendto("\n".join(lines).encode(), self._address)
 

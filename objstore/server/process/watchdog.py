@@ -16,7 +16,7 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.tasks import supervised_thread
 
 __all__ = ["Watchdog"]
@@ -56,7 +56,7 @@ class Watchdog:
             for number in self._signals:
                 # The interpreter writes the number to `sender` at once, even if the handler cannot run.
                 stack.callback(signal.signal, number, signal.signal(number, lambda *_: None))
-                signal.siginterrupt(number, False)
+                machine.restart_interrupted_calls(number)
             thread = supervised_thread(lambda: self._run(receiver), "watchdog")
             thread.start()
             try:
@@ -93,9 +93,7 @@ class Watchdog:
 
     def _receive(self, receiver: socket.socket, timeout_s: float) -> bool:
         """Handle the signals that arrive in time. Return whether there were any."""
-        # Linux assigns a signal to the main thread even if a drive blocks it. A thread that unblocks the signal takes it over.
-        signal.pthread_sigmask(signal.SIG_BLOCK, self._signals)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, self._signals)
+        machine.take_over_signals(self._signals)
         receiver.settimeout(timeout_s)
         try:
             numbers = receiver.recv(_SIGNALS_PER_READ)

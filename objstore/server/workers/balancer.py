@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
+from objstore import machine
 from objstore.server.http.listener import Listener
 from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
@@ -38,7 +39,7 @@ def _asks_for_events(connection: socket.socket) -> bool:
     The main process keeps that connection, because the client's next write would overtake its handover to a worker.
     """
     try:
-        return bool(_LISTEN.match(connection.recv(2048, socket.MSG_PEEK | socket.MSG_DONTWAIT)))
+        return bool(_LISTEN.match(machine.peek(connection, 2048)))
     except OSError:
         return False
 

@@ -36,7 +36,7 @@ class ChannelSender:
     def __init__(self) -> None:
         self._memory = machine.shared_memory(_COUNTERS_BYTES)
         self._counters = _map_counters(self._memory)
-        self._sender, self._receiver = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._sender, self._receiver = socket.socketpair(type=socket.SOCK_DGRAM)
         self._sender.setblocking(False)
         self._receiver.setblocking(False)
         self._sent = 0
@@ -60,7 +60,7 @@ class ChannelSender:
 
     def adopt(self, connection: socket.socket, connections_max: int) -> None:
         """Pass a connection to the worker, and close it here. If this raises `OSError`, the caller still owns it."""
-        socket.send_fds(self._sender, [_NUMBER.pack(connections_max)], [connection.fileno()])
+        machine.send_descriptors(self._sender, _NUMBER.pack(connections_max), [connection.fileno()])
         self._sent += 1
         connection.close()
 
@@ -135,7 +135,7 @@ def _receive(receiver: socket.socket) -> Iterator[tuple[int, socket.socket | Non
     """Yield the waiting datagrams. If this process has no free descriptor, the kernel closes the connection."""
     while True:
         try:
-            data, descriptors, flags, _ = socket.recv_fds(receiver, _NUMBER.size, 1)
+            data, descriptors, flags = machine.receive_descriptors(receiver, _NUMBER.size, 1)
         except BlockingIOError:
             return
         number = _KEEP_ALL if flags & socket.MSG_CTRUNC else _NUMBER.unpack(data)[0]

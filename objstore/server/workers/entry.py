@@ -9,11 +9,13 @@ import gc
 import signal
 import sys
 
+from objstore import machine
+
 __all__ = ["main"]
 
 
 def main() -> None:
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+    for number in (*machine.STOP_SIGNALS, *machine.HANG_UP_SIGNALS):
         signal.signal(number, signal.SIG_IGN)
     gc.disable()  # Imports leave no garbage.
     sys.modules["rich"] = None  # type: ignore[assignment]  # structlog loads it if it is installed, and we do not use it

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -13,6 +14,7 @@ from typing import Any
 
 from objstore.cli import main as product
 from objstore.clock import SystemClock
+from objstore.config.platforms import fit_platform
 from objstore.config.settings import Settings
 from objstore.drives.file_limit import connections_that_fit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
@@ -59,6 +61,7 @@ def _serve(
 ) -> int:
     settings = with_connection_limit(product.read_settings(dirs, config, options))
     settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
+    settings = fit_platform(settings, is_test_server=True)
     if is_lenient:
         settings = lenient_settings(settings, owner.scratch)
     if has_aws_rules:
@@ -69,7 +72,7 @@ def _serve(
     def announce(text: str) -> None:
         gc.enable()  # see `launch`
         product.announce(text)
-        owner.send(ready=True)
+        owner.send(ready=True, pid=os.getpid())
 
     return run_node(settings, partial(_open, owner), announce=announce)
 

@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from objstore import machine
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
@@ -227,7 +228,7 @@ def _remove_files(folder: Path, *, is_shared: bool) -> None:
     """Remove all files below a folder. Keep the subfolders, because a drive has hundreds and creating them is slow."""
     for parent, names in _own_files(folder, is_shared=is_shared):
         for name in names:
-            os.unlink(f"{parent}/{name}")  # noqa: PTH108 - thousands of them
+            machine.unlink(f"{parent}/{name}")
 
 
 def _copy_files(source: Path, target: Path) -> None:
@@ -240,7 +241,7 @@ def _copy_files(source: Path, target: Path) -> None:
         for name in names:
             if name.endswith("-room"):
                 continue  # a ballast file, which the node creates again
-            if "/shards/" in parent:
+            if f"{os.sep}shards{os.sep}" in parent:
                 with suppress(OSError):
                     (folder / name).hardlink_to(f"{parent}/{name}")
                     continue

@@ -17,6 +17,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from objstore import machine
+
 __all__ = ["WIRE_INTEGER", "ForkServer", "is_same_user"]
 
 WIRE_INTEGER: Final = struct.Struct("!i")
@@ -26,8 +28,6 @@ _FILES_COUNT: Final = 2
 _MANY_FORKS: Final = 10
 _RETRY_TIMEOUT_S: Final = 10.0
 """Time limit for the rest of a launch request after its first byte. Other owners wait meanwhile."""
-_PEER: Final = struct.Struct("3i")
-"""The process, user and group IDs of a socket's peer."""
 
 LaunchRequest = dict[str, Any]
 
@@ -42,7 +42,7 @@ class ForkServer:
         self._import_rest = import_rest
         self._forks_count = 0
         self._owners_count = 0
-        self._selector = selectors.PollSelector()  # one that forks do not share
+        self._selector = machine.fork_safe_selector()
         self._watch(listener, partial(self._accept, listener))
 
     def wait_for_launch(self) -> list[str]:
@@ -76,9 +76,8 @@ class ForkServer:
         if self._forks_count == _MANY_FORKS:
             self._import_rest()
         exit_watch, exit_signal = socket.socketpair()
-        pid = os.fork()
-        if pid == 0:
-            os.setsid()  # before the owner has the ID, so that it can kill the whole process group
+        pid = machine.fork_session()
+        if pid == 0:  # Only now can the owner kill the whole process group.
             _send_integer(owner, os.getpid())
             exit_signal.detach()  # open until the process ends
             for key in (*self._selector.get_map().values(),):
@@ -105,9 +104,7 @@ class ForkServer:
 
 def is_same_user(connection: socket.socket) -> bool:
     """Return whether the peer runs as this user. Any local user can connect to an abstract socket."""
-    peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-    _, user, _ = _PEER.unpack(peer)
-    return bool(user == os.getuid())
+    return machine.peer_user_id(connection) == machine.user_id()
 
 
 def _receive_request(owner: socket.socket) -> LaunchRequest | None:
@@ -116,7 +113,7 @@ def _receive_request(owner: socket.socket) -> LaunchRequest | None:
     files: list[int] = []
     text = b""
     with suppress(OSError):
-        text, files, _, _ = socket.recv_fds(owner, _READ_BYTES, _FILES_COUNT)
+        text, files, _ = machine.receive_descriptors(owner, _READ_BYTES, _FILES_COUNT)
         while not text.endswith(b"\n") and (more := owner.recv(_READ_BYTES)):
             text += more
     if text.endswith(b"\n") and len(files) == _FILES_COUNT:

@@ -2,7 +2,7 @@
 
 With SHELL_PATH alone, it runs as a fork server (`fork_server`).
 
-Standard input is a socket to the owner process (`owner_link`). It is watched before any slow import, so an
+Standard input is a channel to the owner process (`owner_link`). It is watched before any slow import, so an
 owner that is killed just after the launch leaves nothing behind.
 
 The developer's files must not shadow the server's modules. So the shell's PYTHONPATH is searched last, and the test directory not
@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import gc
 import os
-import signal
 import socket
 import sys
 from importlib import util
@@ -26,12 +25,12 @@ def main() -> None:
     """Serve until a signal stops the server or the owner exits."""
     _, shell_path, *command = sys.argv
     sys.path.sort(key=lambda entry: entry in shell_path.split(os.pathsep))
-    # The owner's thread may have blocked some signals, and this process inherits its mask.
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     _speed_up_imports()
     _import_own_package()
-    from objstore.testing.process.owner_link import OwnerLink  # noqa: PLC0415 - needs the package that was just imported
+    from objstore import machine  # noqa: PLC0415 - needs the package that was just imported
+    from objstore.testing.process.owner_link import OwnerLink  # noqa: PLC0415 - see above
 
+    machine.set_signal_mask(())  # The mask is inherited from the owner's thread.
     owner = OwnerLink.from_standard_input(Path(command[1])) if command else None
     from objstore.testing.process.command import import_rest, run  # noqa: PLC0415 - slow, so the owner is watched first
 

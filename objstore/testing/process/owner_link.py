@@ -1,33 +1,32 @@
-"""The control socket to the owner, the process that started this test server. It carries status reports and requests.
+"""The control channel to the owner, the process that started this test server. It carries status reports and requests.
 
-The kernel closes the socket however the owner exits. The server then exits at once, stops its processes and removes its temporary
-files. Messages are lines of JSON.
+The kernel closes the channel however the owner exits. The server then exits at once, stops its processes and removes its
+temporary files. Messages are lines of JSON.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
-import socket
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Self
 
+from objstore import machine
+
 __all__ = ["OwnerLink"]
 
-_ATTEMPTS = 20
-"""Attempts to remove the scratch directory, because the server may create files in it meanwhile."""
+_READ_BYTES = 65_536
 
 
 class OwnerLink:
-    """The server's end of the control socket."""
+    """The server's end of the control channel."""
 
     def __init__(
-        self, connection: socket.socket, scratch: Path, *, on_exit: Callable[[], None]
+        self, connection: machine.Channel, scratch: Path, *, on_exit: Callable[[], None]
     ) -> None:
         self.scratch = scratch
         """The directory that is removed when the server exits."""
@@ -39,12 +38,8 @@ class OwnerLink:
 
     @classmethod
     def from_standard_input(cls, scratch: Path) -> Self:
-        """Take over the socket on standard input, so that no child process inherits it, and start listening."""
-        connection = socket.socket(fileno=os.dup(0))
-        connection.setblocking(True)
-        nowhere = os.open(os.devnull, os.O_RDONLY)
-        os.dup2(nowhere, 0)
-        os.close(nowhere)
+        """Take over the channel on standard input, and start listening."""
+        connection = machine.channel_from_parent()
         owner = cls(connection, scratch, on_exit=lambda: _clean_up_and_exit(scratch))
         threading.Thread(target=owner.listen, name="owner", daemon=True).start()
         return owner
@@ -55,19 +50,20 @@ class OwnerLink:
             self._connection.sendall(json.dumps(message).encode() + b"\n")
 
     def listen(self) -> None:
-        with suppress(OSError), self._connection, self._connection.makefile("rb") as lines:
-            for line in lines:
-                if line.endswith(b"\n"):  # otherwise the owner exited in the middle of it
-                    self.on_request(json.loads(line))
+        rest = b""
+        with suppress(OSError), closing(self._connection):
+            while piece := self._connection.recv(_READ_BYTES):
+                *lines, rest = (rest + piece).split(b"\n")
+                for request in map(json.loads, lines):
+                    if "stop" in request:
+                        signal.raise_signal(signal.SIGTERM)
+                    else:
+                        self.on_request(request)
         self._on_exit()
 
 
 def _clean_up_and_exit(scratch: Path) -> None:
     """Remove the scratch directory and kill the server's processes. Its data is either temporary or durable."""
-    for _ in range(_ATTEMPTS):
-        shutil.rmtree(scratch, ignore_errors=True)
-        if not scratch.exists():
-            break
-    if os.getpgrp() == os.getpid():
-        os.killpg(0, signal.SIGKILL)
-    os.kill(os.getpid(), signal.SIGKILL)
+    machine.remove_folder(scratch)
+    machine.kill_group(os.getpid())
+    machine.kill_process(os.getpid())  # if it leads no group

@@ -10,6 +10,8 @@ import os
 
 import apsw
 
+from objstore.machine import syncs
+
 __all__ = ["is_unsynced", "stop_syncing"]
 
 
@@ -18,14 +20,19 @@ def is_unsynced() -> bool:
 
 
 def stop_syncing() -> None:
-    """Make fsync and fdatasync return immediately in the whole process, and turn off SQLite's syncs."""
+    """Make every sync return immediately in the whole process, and turn off SQLite's syncs."""
     for name in ("fsync", "fdatasync"):
         setattr(os, name, _do_nothing)
+    syncs.full_sync = _report_synced
     apsw.connection_hooks.append(_never_sync)
 
 
 def _do_nothing(_file: object) -> None:
     pass
+
+
+def _report_synced(descriptor: int) -> bool:  # noqa: ARG001 - the signature of `full_sync`
+    return True
 
 
 def _never_sync(connection: apsw.Connection) -> None:

@@ -149,10 +149,3 @@ def test_help_loads_none_of_the_server() -> None:
 def test_version_shows_what_a_bug_report_needs(name) -> None:
     """SQLite's version decides whether a known corruption bug is in play."""
     assert name in CliRunner().invoke(cli, ["version"]).output
-
-
-def test_a_system_that_is_no_linux_is_told(monkeypatch, tmp_path) -> None:
-    """Elsewhere calls that durability hangs on mean something else: one sentence, instead of a fault at the first upload."""
-    monkeypatch.setattr(sys, "platform", "darwin")
-    refusal = CliRunner().invoke(cli, ["serve", str(tmp_path)]).exception
-    assert "persistent storage requires Linux" in str(refusal)

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.drives import discovery
 from objstore.drives.discovery import discover_directories, missing_mount
-from objstore.drives.file_owners import user_name
+from objstore.machine import user_name
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.storage.drive import DriveIdentity

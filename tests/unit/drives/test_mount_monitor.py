@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.drives.mount_monitor import MountMonitor
+from objstore.machine import MountMonitor
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.needs import require
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import os
 
-from objstore.server.process.terminal import append_always
+from objstore.machine import append_always
 
 
 def test_a_log_that_was_emptied_goes_on_at_its_beginning(tmp_path) -> None:

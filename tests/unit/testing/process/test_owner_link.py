@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 from objstore.testing.process.owner_link import OwnerLink
 from objstore.testing.server_link import ServerLink
 
@@ -11,11 +13,13 @@ DEADLINE_S = 300
 def test_owner_who_is_gone_is_noticed_whatever_he_said_before(tmp_path):
     """The kernel closes the socket of every process, also of one that had no time to say anything."""
     link, heard = ServerLink(), []
-    owner = OwnerLink(link.theirs.dup(), tmp_path, on_exit=lambda: heard.append("gone"))
+    owner = OwnerLink(
+        socket.socket(fileno=link.theirs), tmp_path, on_exit=lambda: heard.append("gone")
+    )
     owner.on_request = heard.append
     owner.send(ready=True)
     assert link.receive(DEADLINE_S) == {"ready": True}
-    link._socket.sendall(b'{"ask": "something"}\n{"ask": "unfin')
+    link._channel.sendall(b'{"ask": "something"}\n{"ask": "unfin')
     link.close()
     owner.listen()
     assert heard == [{"ask": "something"}, "gone"]

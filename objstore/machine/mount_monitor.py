@@ -8,12 +8,14 @@ unmounting.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import struct
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from objstore.machine.platforms import C_LIBRARY
 
 __all__ = ["MountMonitor"]
 
@@ -32,12 +34,11 @@ class MountMonitor:
         """Start an inotify watch on the directory. Without inotify, only a changed device number reveals an unmount."""
         self._was_unmounted = False
         self._device = _device_of(directory)
-        library = ctypes.CDLL(None, use_errno=True)
         self._descriptor = -1
-        if hasattr(library, "inotify_init1"):
-            self._descriptor = library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        if sys.platform == "linux":
+            self._descriptor = C_LIBRARY.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._descriptor >= 0:
-            library.inotify_add_watch(self._descriptor, os.fsencode(directory), _DELETE_SELF)
+            C_LIBRARY.inotify_add_watch(self._descriptor, os.fsencode(directory), _DELETE_SELF)
 
     def __del__(self) -> None:
         if self._descriptor >= 0:
