@@ -33,7 +33,7 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
     Raises `StartupError` if the limit is too low for `connections_max` connections and this many data `directories`.
     """
     machine.raise_open_files_limit()
-    granted = machine.open_files_limit()
+    granted = machine.highest_open_files_limit()
     needed = _needed(connections_max, directories)
     if granted < needed:
         raise StartupError(

@@ -57,6 +57,7 @@ from objstore.machine.limits import (
     open_files_limit,
     raise_open_files_limit,
     soft_limits,
+    usable_cpus,
 )
 from objstore.machine.locks import (
     hold_range,
@@ -84,6 +85,7 @@ from objstore.machine.open_files import (
 from objstore.machine.platforms import UNSUPPORTED, is_linux, is_windows, platform_name, unsupported
 from objstore.machine.processes import (
     KILLED,
+    after_fork,
     exit_descriptor,
     fork_session,
     has_seccomp,
@@ -107,6 +109,7 @@ from objstore.machine.signals import (
 )
 from objstore.machine.sockets import (
     ATOMIC_PIPE_BYTES,
+    detect_dead_peer,
     full_segments,
     has_hung_up,
     ignore_closed_connections,
@@ -151,6 +154,7 @@ __all__ = [
     "ConcretePath",
     "MountMonitor",
     "ThreadPool",
+    "after_fork",
     "all_limits",
     "allocated_bytes",
     "append_always",
@@ -161,6 +165,7 @@ __all__ = [
     "command_of_job",
     "descriptors",
     "descriptors_of",
+    "detect_dead_peer",
     "duplicate_above",
     "exit_descriptor",
     "filesystem_status",
@@ -233,6 +238,7 @@ __all__ = [
     "unlock_file",
     "unlock_ranges",
     "unsupported",
+    "usable_cpus",
     "user_id",
     "user_name",
     "wait_readable",

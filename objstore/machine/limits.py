@@ -1,7 +1,8 @@
-"""The resource limits of this process (`ulimit`). Windows has none."""
+"""The resource limits of this process (`ulimit`), which Windows lacks, and its CPUs."""
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Final, Literal
 
@@ -14,11 +15,21 @@ __all__ = [
     "open_files_limit",
     "raise_open_files_limit",
     "soft_limits",
+    "usable_cpus",
 ]
 
 
-_FILES_MAX: Final = 10_240 if sys.platform == "darwin" else 1 << 20
-"""The open files to count on where there is no limit. macOS reports no hard limit, but rejects a higher soft limit."""
+_FILES_MAX: Final = 1 << 20
+"""The open files to count on where there is no limit."""
+_FILES_MAX_MACOS: Final = 10_240
+"""macOS reports no hard limit, but rejects a higher soft limit."""
+
+
+def usable_cpus() -> int:
+    """Return the number of CPUs that this process may run on."""
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 def soft_limits(*kinds: Literal["AS", "CPU", "DATA", "FSIZE", "NPROC"]) -> list[int]:
@@ -50,7 +61,9 @@ def highest_open_files_limit() -> int:
     if sys.platform == "win32":
         return _FILES_MAX
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return max(soft, _FILES_MAX) if hard == resource.RLIM_INFINITY else hard
+    if hard != resource.RLIM_INFINITY:
+        return hard
+    return max(soft, _FILES_MAX_MACOS if sys.platform == "darwin" else _FILES_MAX)
 
 
 def raise_open_files_limit() -> None:

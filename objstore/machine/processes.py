@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +20,7 @@ if sys.platform == "win32":
 
 __all__ = [
     "KILLED",
+    "after_fork",
     "exit_descriptor",
     "fork_session",
     "has_seccomp",
@@ -53,6 +54,12 @@ def fork_session() -> int:
     if not (pid := os.fork()):
         os.setsid()
     return pid
+
+
+def after_fork(in_child: Callable[[], None]) -> None:
+    """Have a function called in each process that is forked from this one."""
+    if sys.platform != "win32":
+        os.register_at_fork(after_in_child=in_child)
 
 
 def spawn_session(

@@ -20,6 +20,7 @@ if sys.platform != "win32":
 
 __all__ = [
     "ATOMIC_PIPE_BYTES",
+    "detect_dead_peer",
     "full_segments",
     "has_hung_up",
     "ignore_closed_connections",
@@ -38,6 +39,8 @@ __all__ = [
 
 ATOMIC_PIPE_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
 """The largest write to a pipe that is not interleaved with those of other processes."""
+_KEEP_ALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""macOS has the second name for the first option."""
 _SO_ATTACH_REUSEPORT_CBPF: Final = 51
 _BPF_RETURN: Final = 6
 _PEER: Final = struct.Struct("iII")
@@ -51,6 +54,14 @@ def ignore_closed_connections(listener: socket.socket) -> None:
     """
     if sys.platform != "win32":
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
+def detect_dead_peer(connected: socket.socket) -> None:
+    """Turn on TCP keepalive, so that an idle connection to a dead host fails within 30 seconds."""
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _KEEP_ALIVE.items():
+        if hasattr(socket, name):
+            connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def prefer_second_listener(host: str, port: int) -> bool:

@@ -1,25 +1,28 @@
 """The Win32 calls behind the platform layer. Only the other modules of this package import it, and only on Windows."""
 
-# ruff: noqa: E402 - the assertion must precede the imports
 from __future__ import annotations
 
-import sys
-
-assert sys.platform == "win32"  # noqa: S101 - mypy skips the rest of the module on other systems
-
-import _winapi
 import ctypes
 import errno
-import msvcrt
 import os
 import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from ctypes import wintypes
-from multiprocessing.connection import Pipe, PipeConnection
 from pathlib import Path
 from time import sleep
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+assert sys.platform == "win32" or not TYPE_CHECKING  # noqa: S101 - mypy skips the rest on other systems
+
+if sys.platform == "win32":
+    import _winapi
+    import msvcrt
+    from multiprocessing.connection import Pipe, PipeConnection
+
+    _KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
+    _KERNEL.CreateFileW.restype = wintypes.HANDLE
 
 __all__ = [
     "PipeEnd",
@@ -41,14 +44,13 @@ __all__ = [
 
 _T = TypeVar("_T")
 
-_KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
-_KERNEL.CreateFileW.restype = wintypes.HANDLE
 _INVALID_HANDLE: Final = wintypes.HANDLE(-1).value
 
+_READ, _WRITE = 0x80000000, 0x40000000
 _ACCESS: Final = {
-    os.O_RDONLY: _winapi.GENERIC_READ,
-    os.O_WRONLY: _winapi.GENERIC_WRITE | 0x80,  # `os.fstat` needs FILE_READ_ATTRIBUTES.
-    os.O_RDWR: _winapi.GENERIC_READ | _winapi.GENERIC_WRITE,
+    os.O_RDONLY: _READ,
+    os.O_WRONLY: _WRITE | 0x80,  # `os.fstat` needs FILE_READ_ATTRIBUTES.
+    os.O_RDWR: _READ | _WRITE,
 }
 _CREATE_NEW, _OPEN_EXISTING, _OPEN_ALWAYS = 1, 3, 4
 _SHARE_READ_WRITE, _SHARE_DELETE = 3, 4

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 import httptools
 from msgspec import Struct
 
+from objstore import machine
 from objstore.model.limits import MIB
 from objstore.outbound.proxy import Proxy
 from objstore.rpc.tcp import connect, open_streams
@@ -30,12 +31,6 @@ _RESPONSE_BYTES_MAX: Final = 64 * MIB
 _READ_BYTES: Final = 64 * 1024
 _IDLE_S_MAX: Final = 10.0
 """An idle connection is not reused after this time, because the server or a load balancer may be about to close it."""
-_KEEP_ALIVE_PROBES: Final = (
-    (getattr(socket, "TCP_KEEPIDLE", socket.TCP_KEEPINTVL), 10),
-    (socket.TCP_KEEPINTVL, 5),
-    (socket.TCP_KEEPCNT, 3),
-)
-"""TCP keepalive settings that detect a dead host within 30 seconds on an idle connection."""
 _JSON: Final = {"Content-Type": "application/json"}
 
 
@@ -135,9 +130,7 @@ class HttpConnection:
         cls, endpoint: Endpoint, tls: ssl.SSLContext | None, proxy: Proxy | None = None
     ) -> HttpConnection:
         connected = await endpoint.connect(proxy)
-        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _KEEP_ALIVE_PROBES:
-            connected.setsockopt(socket.IPPROTO_TCP, option, value)
+        machine.detect_dead_peer(connected)
         secured = tls if endpoint.is_tls else None
         return cls(endpoint, *await open_streams(connected, secured, endpoint.host), proxy)
 

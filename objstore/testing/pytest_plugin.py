@@ -87,7 +87,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if "objstore_server" not in getattr(item, "fixturenames", ()) or _warmed in item.config.stash:
         return
     item.config.stash[_warmed] = True
-    if sys.platform == "linux" and not item.config.option.collectonly:
+    if not item.config.option.collectonly:
         from objstore.testing.forks import warm_up  # noqa: PLC0415 - see below
 
         warm_up()

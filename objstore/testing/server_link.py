@@ -7,7 +7,6 @@ it must neither stop it nor keep it alive.
 from __future__ import annotations
 
 import json
-import os
 import threading
 import weakref
 from contextlib import suppress
@@ -78,5 +77,4 @@ def _let_go_in_child() -> None:
             connection.close()
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows
-    os.register_at_fork(after_in_child=_let_go_in_child)
+machine.after_fork(_let_go_in_child)

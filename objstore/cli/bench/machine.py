@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import subprocess
 from pathlib import Path
 from typing import Any
 
 import objstore
+from objstore.machine import usable_cpus
 
 __all__ = ["commit", "cpu_model", "file_system", "machine"]
 
@@ -18,16 +18,10 @@ _GIT_DEADLINE_S = 5.0
 def machine() -> dict[str, Any]:
     return {
         "cpu": cpu_model(),
-        "cores": _cores(),
+        "cores": usable_cpus(),
         "kernel": platform.release(),
         "python": platform.python_version(),
     }
-
-
-def _cores() -> int:
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
 
 
 def cpu_model(cpuinfo: Path = Path("/proc/cpuinfo")) -> str:

@@ -48,10 +48,9 @@ class ResourceLimits(NamedTuple):
 
 def resource_limits(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> ResourceLimits:
     """Return the current limits. A limit that cannot be read is ignored."""
-    cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
     tasks = [*_limits(_directories("pids", groups, own), "pids.max"), *machine.soft_limits("NPROC")]
     return ResourceLimits(
-        cpus=min([cpus or 1, *_cpu_quotas(_directories("cpu", groups, own))]),
+        cpus=min([machine.usable_cpus(), *_cpu_quotas(_directories("cpu", groups, own))]),
         memory_bytes=memory_limit(groups, own) or machine.physical_bytes(),
         tasks=min(tasks, default=None),
     )

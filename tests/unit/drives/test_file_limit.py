@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from objstore.config.settings import build_settings
-from objstore.drives import file_limit
 from objstore.drives.file_limit import (
     connections_that_fit,
     drive_settings,
@@ -24,8 +23,8 @@ def machine(monkeypatch):
     asked = []
 
     def grants(soft, hard):
-        monkeypatch.setattr(file_limit.resource, "getrlimit", lambda _: (soft, hard))
-        monkeypatch.setattr(file_limit.resource, "setrlimit", lambda _, pair: asked.append(pair))
+        monkeypatch.setattr(resource, "getrlimit", lambda _: (soft, hard))
+        monkeypatch.setattr(resource, "setrlimit", lambda _, pair: asked.append(pair))
         return asked
 
     return grants

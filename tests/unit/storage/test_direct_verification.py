@@ -36,9 +36,9 @@ def test_shard_verification_uses_direct_io_if_supported(tmp_path, monkeypatch, h
         modes[fd] = bool(flags & os.O_DIRECT)
         return 0
 
-    def read(fd, buffers, offset):
+    def read(fd, buffers, offset, flags):
         reads.append((modes[fd], offset % 4096, len(buffers[0]) % 4096))
-        return preadv(fd, buffers, offset)
+        return preadv(fd, buffers, offset, flags)
 
     with monkeypatch.context() as patch:
         patch.setattr(fcntl, "fcntl", set_flags)
