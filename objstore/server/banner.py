@@ -22,6 +22,7 @@ from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ListenSettings, Settings
 from objstore.model.instant import Instant
 from objstore.server.http.tls import is_trusted
+from objstore.server.shells import usual_shell
 
 __all__ = ["banner", "console_url", "endpoint_url", "ready_event"]
 
@@ -140,19 +141,28 @@ def _first_steps(
     endpoint: str, host: str, keys: RootKeys, settings: Settings, *, is_kept: bool
 ) -> list[str]:
     """Return commands that work as they stand, each part pasted as a whole."""
-    secret = shlex.quote(keys.secret_key.reveal())
+    shell = usual_shell()
+    export_secret = shell.export("AWS_SECRET_ACCESS_KEY", keys.secret_key.reveal())
     if is_kept and keys.file is not None:
         file = shlex.quote(str(keys.file.absolute()))
         secret = f"""$(sed -n 's/^secret_key = "\\(.*\\)"/\\1/p' {file})"""
+        export_secret = f"export AWS_SECRET_ACCESS_KEY={secret}"
     trust = _trust(settings.listen, host)
-    aws = f"aws --endpoint-url {shlex.quote(endpoint)}{trust.flag} s3"
+    aws = f"aws --endpoint-url {shell.quote(endpoint)}{trust.flag} s3"
+    program = [
+        "import boto3",
+        f's3 = boto3.client("s3", endpoint_url="{endpoint}"{trust.argument})',
+        's3.create_bucket(Bucket="second")',
+        's3.put_object(Bucket="second", Key="hello", Body=b"hello")',
+        'print(s3.get_object(Bucket="second", Key="hello")["Body"].read())',
+    ]
     return [
         "",
-        "Try it in another terminal:",
+        f"Try it in another {shell.terminal}:",
         "",
-        f"export AWS_ACCESS_KEY_ID={shlex.quote(keys.access_key)}",
-        f"export AWS_SECRET_ACCESS_KEY={secret}",
-        f"export AWS_DEFAULT_REGION={settings.s3.region}",
+        shell.export("AWS_ACCESS_KEY_ID", keys.access_key),
+        export_secret,
+        shell.export("AWS_DEFAULT_REGION", settings.s3.region),
         *trust.exports,
         *_out_of_the_way(endpoint, host),
         "",
@@ -163,13 +173,7 @@ def _first_steps(
         "",
         "or with Python and boto3:",
         "",
-        f"{_python()} <<'END'",
-        "import boto3",
-        f's3 = boto3.client("s3", endpoint_url="{endpoint}"{trust.argument})',
-        's3.create_bucket(Bucket="second")',
-        's3.put_object(Bucket="second", Key="hello", Body=b"hello")',
-        'print(s3.get_object(Bucket="second", Key="hello")["Body"].read())',
-        "END",
+        *shell.feed(_python(), program),
     ]
 
 
@@ -178,16 +182,16 @@ def _out_of_the_way(endpoint: str, host: str) -> Iterator[str]:
     from urllib.request import getproxies_environment, proxy_bypass  # noqa: PLC0415 - for first steps alone
 
     if "AWS_SESSION_TOKEN" in os.environ:
-        yield "unset AWS_SESSION_TOKEN"
+        yield usual_shell().unset("AWS_SESSION_TOKEN")
     proxies = getproxies_environment()
     if endpoint.partition(":")[0] in proxies and not proxy_bypass(host):
         # In small letters, which win over capitals.
-        yield f"export no_proxy={shlex.quote(','.join(filter(None, [proxies.get('no'), host])))}"
+        yield usual_shell().export("no_proxy", ",".join(filter(None, [proxies.get("no"), host])))
 
 
 def _python() -> str:
     """Return a Python that has boto3, if this one does; that of `make run` does, a distribution's seldom."""
-    return shlex.quote(sys.executable) if find_spec("boto3") else "python3"
+    return sys.executable if find_spec("boto3") else usual_shell().python
 
 
 def _command(text: str) -> list[str]:
@@ -195,7 +199,7 @@ def _command(text: str) -> list[str]:
     if len(text) <= _WIDTH:
         return [text]
     lines = textwrap.wrap(text, _WIDTH - 4, break_long_words=False, break_on_hyphens=False)
-    return [*(f"{line} \\" for line in lines[:-1]), lines[-1]]
+    return [*(f"{line} {usual_shell().continuation}" for line in lines[:-1]), lines[-1]]
 
 
 class _Trust(NamedTuple):
@@ -211,5 +215,5 @@ def _trust(listen: ListenSettings, host: str) -> _Trust:
     if cert is None or key is None or is_trusted(cert, key, host):
         return _Trust()
     if is_trusted(cert, key, host, authority=cert):
-        return _Trust((f"export AWS_CA_BUNDLE={shlex.quote(str(cert.absolute()))}",))
+        return _Trust((usual_shell().export("AWS_CA_BUNDLE", str(cert.absolute())),))
     return _Trust((), " --no-verify-ssl", ", verify=False")

@@ -132,3 +132,12 @@ def test_the_console_is_named_where_there_is_one() -> None:
     assert "Console" not in shown(build_settings({"console_address": ""}))
     everywhere = build_settings({"console_address": "0.0.0.0:81", "tls_cert": Path("a.pem")})
     assert console_url(everywhere.listen) == "https://127.0.0.1:81"
+
+
+def test_commands_on_windows_are_for_powershell(monkeypatch) -> None:
+    monkeypatch.setattr("objstore.machine.is_windows", lambda: True)
+    lines = shown(secret="it's $secret", origin=KeyOrigin.DEVELOPMENT).splitlines()
+    assert "$env:AWS_SECRET_ACCESS_KEY = 'it''s $secret'" in lines
+    assert lines[lines.index("@'") + 1] == "import boto3"
+    assert lines[-1].startswith("'@ | & ")
+    assert not [line for line in lines if line.startswith("export")]
