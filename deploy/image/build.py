@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds the container image or the Debian package with Podman or Docker.
 
-This runs the Containerfile in this directory. It also passes this machine's pip index settings as build secrets, and accepts a
-root filesystem archive as the base for machines that cannot reach a registry.
+This runs the Containerfile in this directory. It also applies this machine's pip index settings, and accepts a root filesystem
+archive as the base for machines that cannot reach a registry. Docker needs neither BuildKit nor buildx.
 """
 
 # ruff: noqa: S603 - runs the container engine that the user chose
@@ -16,6 +16,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import uuid
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -42,19 +43,57 @@ def base_image(engine: str, base: str) -> str:
     return name
 
 
-def index_options(directory: Path) -> list[str]:
-    """Return the build options that let pip reach this machine's package index. Writes a file into `directory`."""
-    settings = package_sources.pip_settings()
+def copy_context(context: Path) -> None:
+    """Copy the paths that `.dockerignore` admits."""
+    patterns = (ROOT / ".dockerignore").read_text(encoding="utf-8").splitlines()
+    for name in (pattern[1:] for pattern in patterns if pattern.startswith("!")):
+        (context / name).parent.mkdir(parents=True, exist_ok=True)
+        if (ROOT / name).is_dir():
+            ignored = shutil.ignore_patterns("__pycache__")
+            shutil.copytree(ROOT / name, context / name, ignore=ignored)
+        else:
+            shutil.copy2(ROOT / name, context / name)
+
+
+def add_pip_settings(context: Path) -> list[str]:
+    """Write this machine's pip settings into a build context, and return the build options that they need."""
+    folder, settings = context / "deploy/image/pip", package_sources.pip_settings()
     lines = [f"{name} = {settings[name]}" for name in PIP_SETTINGS if name in settings]
-    options = []
     if "cert" in settings:
-        lines.append("cert = /run/secrets/pip-ca")
-        options += ["--secret", f"id=pip-ca,src={settings['cert']}"]
-    if lines:
-        (directory / "pip.conf").write_text("\n".join(["[global]", *lines, ""]), encoding="utf-8")
-        # Such an index may be reachable only from the host's network.
-        options += ["--secret", f"id=pip.conf,src={directory / 'pip.conf'}", "--network", "host"]
-    return options
+        certificates = Path(settings["cert"]).expanduser()
+        (shutil.copytree if certificates.is_dir() else shutil.copyfile)(certificates, folder / "ca")
+        lines.append("cert = /etc/xdg/pip/ca")
+    if not lines:
+        return []
+    (folder / "pip.conf").write_text("\n".join(["[global]", *lines, ""]), encoding="utf-8")
+    return ["--network", "host"]  # Such an index may be reachable only from the host's network.
+
+
+def build(engine: str, options: list[str]) -> None:
+    """Build from a private copy of the context, because the legacy builder has no build secrets."""
+    # Docker from a snap has its own /tmp.
+    parent = ROOT if str(shutil.which(engine)).startswith("/snap/") else None
+    with tempfile.TemporaryDirectory(prefix="objstore-context-", dir=parent) as folder:
+        context = Path(folder)
+        copy_context(context)
+        own = ["--file", str(context / "deploy/image/Containerfile"), *add_pip_settings(context)]
+        if Path(engine).stem == "podman":
+            own += ["--format", "docker"]  # the OCI format drops HEALTHCHECK
+        subprocess.run([engine, "build", *own, *options, folder], check=True)
+
+
+def build_package(engine: str, options: list[str], output: Path) -> None:
+    """Copy the package out of a container that never runs, because the legacy builder has no `--output`."""
+    name = f"objstore-package-{uuid.uuid4().hex[:12]}"
+    output.mkdir(parents=True, exist_ok=True)
+    build(engine, [f"--tag={name}", *options])
+    try:
+        create = [engine, "create", "--name", name, name, "none"]
+        subprocess.run(create, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run([engine, "cp", f"{name}:/packages/.", str(output.absolute())], check=True)
+    finally:
+        for command in ("rm", "rmi"):
+            subprocess.run([engine, command, name], capture_output=True, check=False)
 
 
 def main() -> int:
@@ -71,21 +110,16 @@ def main() -> int:
     engine = chosen.engine or ("podman" if shutil.which("podman") else "docker")
     if shutil.which(engine) is None:
         sys.exit(f"build: {engine} was not found: install Podman or Docker")
-    options = ["--file", str(Path(__file__).with_name("Containerfile")), "--target", chosen.target]
-    if chosen.target == "image":
-        tags = [chosen.tag] if chosen.tag else ["objstore", f"objstore:{VERSION}"]
-        options += ["--build-arg", f"VERSION={VERSION}", *(f"--tag={tag}" for tag in tags)]
-    else:
-        Path(chosen.output).mkdir(parents=True, exist_ok=True)
-        options += ["--output", f"type=local,dest={chosen.output}"]
-    if Path(engine).name == "podman":
-        options += ["--format", "docker"]  # the OCI format drops HEALTHCHECK
+    options = ["--target", chosen.target]
     try:
         if base := chosen.base or (chosen.target == "deb" and PACKAGE_BASE):
             options += ["--build-arg", f"BASE={base_image(engine, base)}"]
-        with tempfile.TemporaryDirectory() as secrets:
-            options += index_options(Path(secrets))
-            subprocess.run([engine, "build", *options, *extra, str(ROOT)], check=True)
+        if chosen.target == "image":
+            tags = [chosen.tag] if chosen.tag else ["objstore", f"objstore:{VERSION}"]
+            options += ["--build-arg", f"VERSION={VERSION}", *(f"--tag={tag}" for tag in tags)]
+            build(engine, [*options, *extra])
+        else:
+            build_package(engine, [*options, *extra], Path(chosen.output))
     except OSError as error:
         sys.exit(f"build: {error}")
     except subprocess.CalledProcessError as error:
