@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -42,11 +42,11 @@ def read_only(directories: Sequence[Path]) -> Iterator[None]:
         if any(map(is_in_use, directories)):
             raise _changed()
         try:
-            scratch = stack.enter_context(closing(ScratchFolder()))
+            scratch = stack.enter_context(ScratchFolder(allow_memory=True))
             for number, at in enumerate(folders):
-                stack.enter_context(overlay(at, scratch.path / str(number)))
+                stack.enter_context(overlay(at, scratch / str(number)))
         except OSError as error:
-            step = "set TMPDIR to a directory with free space"
+            step = "set TMPDIR to a directory with free space; in a read-only container, use `docker run --tmpfs /tmp`"
             raise _NoView(f"temporary files cannot be created: {error}", next_step=step) from error
         try:
             yield

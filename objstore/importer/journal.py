@@ -77,6 +77,9 @@ def open_journal(path: Path, subject: str) -> Iterator[Journal]:
     scratch = path.with_name(f"{path.name}-listing")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise _unwritable(path, error.strerror) from error
+    try:
         with closing(apsw.Connection(str(path))) as connection:
             journal = Journal(connection)
             journal.prepare(scratch, subject)
@@ -89,11 +92,20 @@ def open_journal(path: Path, subject: str) -> Iterator[Journal]:
         raise StartupError(
             f"another import is using the journal {path}", next_step="stop that import first"
         ) from error
+    except (apsw.CantOpenError, apsw.ReadOnlyError) as error:
+        raise _unwritable(path, error) from error
     except apsw.Error as error:
         raise StartupError(
             f"the journal {path} cannot be used: {error}",
             next_step="check the free space, or move the journal away to begin a new one",
         ) from error
+
+
+def _unwritable(path: Path, cause: object) -> StartupError:
+    return StartupError(
+        f"the journal {path} cannot be written: {cause}",
+        next_step="name a writable file with `import --journal FILE`; in a container, put it on a volume",
+    )
 
 
 class Journal:
@@ -107,6 +119,7 @@ class Journal:
 
     def prepare(self, scratch: Path, subject: str) -> None:
         self._run("PRAGMA locking_mode = EXCLUSIVE")
+        self._run("PRAGMA temp_store = MEMORY")  # A read-only container has no temporary directory.
         tables = [name for (name,) in self._run("SELECT name FROM sqlite_schema")]
         if tables and ("claims" not in tables or self.note("import") != f"{_FORMAT} {subject}"):
             raise StartupError(

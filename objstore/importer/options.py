@@ -117,5 +117,8 @@ class ImportOptions:
     def journal_path(self) -> Path:
         if self.journal is not None:
             return self.journal
-        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-        return state / "objstore" / f"import-{self.import_id}.db"
+        home = os.path.expanduser("~")  # noqa: PTH111 - a user may have no home
+        state = os.environ.get("XDG_STATE_HOME") or Path(
+            "/" if home == "~" else home, ".local/state"
+        )
+        return Path(state, "objstore", f"import-{self.import_id}.db")

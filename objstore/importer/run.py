@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -32,6 +32,7 @@ from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
+from objstore.storage.scratch_folder import ScratchFolder
 from objstore.tasks import background
 
 if TYPE_CHECKING:
@@ -80,8 +81,8 @@ async def run_import(
             step = "" if options.is_in_place else "check SOURCE, --to and their keys"
             raise StartupError(str(error), next_step=step) from error
         path = options.journal_path
-        if options.is_read_only and not path.exists():
-            path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "journal.db"
+        if options.is_read_only and not os.path.exists(path):  # noqa: PTH110, ASYNC240 - never raises
+            path = stack.enter_context(ScratchFolder(allow_memory=True)) / "journal.db"
         journal = stack.enter_context(open_journal(path, subject))
         outages = OutageDetector([client for client in (source, destination) if client])
         throttle = Throttle(options.bandwidth, clock)

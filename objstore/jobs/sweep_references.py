@@ -104,7 +104,7 @@ class SweepScratch:
         """Create an empty folder on the drive with the most free space. Raises `OSError`."""
         self.clear()
         if not self._folders():
-            self._temporary = ScratchFolder()
+            self._temporary = ScratchFolder(allow_memory=True)
             weakref.finalize(self, self._temporary.close)
         folder = max(self._folders(), key=lambda one: _free_bytes(one.parent))
         folder.mkdir(mode=0o700, exist_ok=True)

@@ -17,11 +17,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import socket
 import ssl
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
@@ -70,6 +68,7 @@ from objstore.server.process.signals import (
 )
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
+from objstore.storage.scratch_folder import ScratchFolder
 from objstore.survey import hangs
 from objstore.tasks import SUPERVISOR, background, supervised
 
@@ -350,8 +349,5 @@ def _with_directories(settings: Settings) -> Iterator[Settings]:
     if settings.storage.dirs or not settings.dev:
         yield settings
         return
-    directory = Path(tempfile.mkdtemp(prefix="objstore-dev-"))
-    try:
+    with ScratchFolder() as directory:
         yield replace(settings, storage=replace(settings.storage, dirs=(directory,)))
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)

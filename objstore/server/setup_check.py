@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +12,7 @@ from objstore.observability.logs import configure_logs
 from objstore.server.node import open_node
 from objstore.setup.file import Setup, SetupError, load_setup
 from objstore.setup.plan import Plan
+from objstore.storage.scratch_folder import ScratchFolder
 
 __all__ = ["check_setup_file"]
 
@@ -23,9 +23,9 @@ def check_setup_file(path: Path) -> list[str]:
     """Return the warnings. Raises `SetupError` if the file is invalid in every store."""
     setup = load_setup(path, lambda _: _ANY_SECRET)
     keys = [key.access_key for _, _, key in setup.file.key_pairs()]
-    with tempfile.TemporaryDirectory(prefix="objstore-check-") as directory:
+    with ScratchFolder(allow_memory=True) as directory:
         complete = Setup(setup.file, dict.fromkeys(keys, _ANY_SECRET))
-        plan = asyncio.run(_compare(complete, Path(directory)))
+        plan = asyncio.run(_compare(complete, directory))
     if plan.problems.invalid:
         raise SetupError(*plan.problems.invalid)
     warnings = [*plan.warnings, *(f"on a new store, {one}." for one in plan.problems.conflicts)]

@@ -39,6 +39,10 @@ services:
   secret:
     <<: *restricted
     image: ${OBJSTORE_IMAGE:-objstore}
+    # The nodes use the image that this service builds.
+    build:
+      context: ../../..
+      dockerfile: deploy/image/Containerfile
     command:
       - sh
       - -ec

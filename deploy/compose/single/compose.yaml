@@ -5,6 +5,9 @@ name: objstore
 services:
   objstore:
     image: ${OBJSTORE_IMAGE:-objstore}
+    build:
+      context: ../../..
+      dockerfile: deploy/image/Containerfile
     command: [serve, /data]
     environment:
       # These come from .env or the shell. Without keys, the server generates them: see /data/root-keys.toml.

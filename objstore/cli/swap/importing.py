@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import tempfile
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -49,6 +48,7 @@ from objstore.server.environment_targets import register_environment_targets
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
 from objstore.service.compression_policy import CompressionPolicy
+from objstore.storage.scratch_folder import ScratchFolder
 from objstore.tasks import background, gather
 
 __all__ = ["import_volumes", "try_import"]
@@ -102,8 +102,8 @@ async def try_import(settings: Settings, targets: Sequence[Target]) -> tuple[lis
             errors.append(error)
     log = LogSettings(log_level="error")
     configure_logs(log)
-    with tempfile.TemporaryDirectory() as folder:
-        trial = replace(settings, log=log, storage=StorageSettings(dirs=(Path(folder, "store"),)))
+    with ScratchFolder(allow_memory=True) as folder:
+        trial = replace(settings, log=log, storage=StorageSettings(dirs=(folder / "store",)))
         async with _private_server(trial, targets) as (_, endpoint):
             volumes, report = [*map(str, source.drives.paths)], f"{folder}/report.jsonl"
             job = ImportJob(volumes, source.drives.secrets, endpoint, report, is_trial=True)

@@ -368,7 +368,7 @@ class ControlDirectory:
         return self._drives is None and has_others and self.control.files.is_stalled
 
     async def _move_mirror(self, directory: Path | None) -> None:
-        temporary = None if directory else await asyncio.to_thread(ScratchFolder)
+        temporary = None if directory else await asyncio.to_thread(ScratchFolder, allow_memory=True)
         await self._following.end()
         try:
             if temporary is not None:

@@ -170,7 +170,7 @@ def open_mirror(
         except TimeoutError:
             others = [each for each in location.directories if each != at]
             location = locate_control(others, location.node)
-    temporary = ScratchFolder()
+    temporary = ScratchFolder(allow_memory=True)
     return open_in(temporary.path), location, temporary
 
 

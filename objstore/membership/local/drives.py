@@ -144,10 +144,10 @@ async def stop_for_late_drives(directories: Sequence[Path], own: NodeId) -> None
 
 def _nodes_at(address: str, directory: Path) -> list[NodeId]:
     """Return the nodes at an address, according to a drive's etcd mirror. SQLite writes even to read, so this reads a copy."""
-    with suppress(ObjstoreError, apsw.Error, OSError), closing(ScratchFolder()) as scratch:
+    with suppress(ObjstoreError, apsw.Error, OSError), ScratchFolder(allow_memory=True) as scratch:
         for file in (directory / FOLDER).glob(f"{CONTROL_FILE_NAME}*"):
-            shutil.copy(file, scratch.path)
-        with closing(ControlReader(scratch.path / CONTROL_FILE_NAME)) as reader:
+            shutil.copy(file, scratch)
+        with closing(ControlReader(scratch / CONTROL_FILE_NAME)) as reader:
             records = map(decode_node, reader.list(NODES, after="", limit=0))
             return [record.node_id for record in records if record.address == address]
     return []
