@@ -112,6 +112,12 @@ def _build(target: str, release: str, *options: object, source: Path = ROOT) -> 
     run(sys.executable, script, target, *options, timeout_s=900)
 
 
+def build(target: str, *options: object, source: Path) -> None:
+    """Run `build.py` of another copy of the source."""
+    with _build_lock():
+        _build(target, RELEASE, *options, source=source)
+
+
 @functools.cache
 def built_image(release: str = RELEASE) -> str:
     """Return the name of the image of this checkout, and build it if its inputs have changed."""

@@ -107,7 +107,7 @@ def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
         etcd --version
         /usr/lib/objstore/bin/python -c "import ldap3, opentelemetry.exporter.otlp.proto.http.trace_exporter"
         docker-entrypoint.sh version | grep objstore
-        test ! -e /etc/pip.conf -a ! -e /source -a ! -e /builder
+        test ! -e /etc/xdg/pip -a ! -e /source -a ! -e /builder
         test -z "$(find /usr/lib/objstore/lib -name '*.py' -printf '%h\\n' | sort -u | while read -r folder; do
             test -d "$folder/__pycache__" || echo "$folder"; done)"
         # The entry point prefers a program to an objstore-node command of the same name. Only `minio` is both.

@@ -55,6 +55,8 @@ def test_the_image_takes_over_a_volume_and_gives_it_back(owner, path, more, tmp_
         podman("stop", "--time=0", old)
         files = old_files(tmp_path)
 
+        review = ["run", "--rm", *common, *LOCKED_DOWN, f"--user={owner}:{owner}", image]
+        podman(*review, "review-minio", path)
         new = containers.start(image, options=[*common, *more, "--env=OBJSTORE_IMPORT_MINIO=true"])
         wait_until_healthy(new)
         assert podman("exec", new, *CURL, f"{URL}/box/key").stdout == "kept"
