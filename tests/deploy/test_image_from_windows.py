@@ -39,7 +39,7 @@ def test_the_image_has_the_same_files(source) -> None:
     usual = built_image()
     build("image", "--tag", name := f"{usual}-crlf", source=source)
     try:
-        command = ("run", "--rm", "--network=none")
+        command = ("run", "--rm", "--network=none", "--no-healthcheck")
         expected, found = (
             podman(*command, it, "sh", "-ec", CONTENT).stdout for it in (usual, name)
         )

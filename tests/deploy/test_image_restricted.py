@@ -41,7 +41,7 @@ def run_script(script: str, *options: str) -> None:
 
 def test_the_commands_work_on_a_new_volume_or_say_what_they_need(volume) -> None:
     script = """
-        serve /data/source --address :9100 --console-address off --buckets box
+        serve /data/source --address :9100 --console-address :9101 --bucket box
         s3 -X PUT -d kept http://localhost:9100/box/key
         objstore-node backup /data/source --to /data/backups
         stop
@@ -49,7 +49,7 @@ def test_the_commands_work_on_a_new_volume_or_say_what_they_need(volume) -> None
         objstore-node restore /data/backups/*/ --to /data/restored
         objstore-node setup check /setup.toml
 
-        objstore-node serve /data/restored --workers 1 --address :9100 --console-address off &
+        objstore-node serve /data/restored --workers 1 --address :9100 --console-address :9101 &
         until objstore-node healthcheck --url http://localhost:9100; do kill -0 $!; sleep 0.5; done
         objstore-node serve /data/a /data/b --workers 1 &
         until objstore-node healthcheck; do kill -0 $!; sleep 0.5; done
@@ -61,8 +61,8 @@ def test_the_commands_work_on_a_new_volume_or_say_what_they_need(volume) -> None
         $copy --journal /data/journal.db
         test "$(s3 http://localhost:9000/box/key)" = kept
 
-        fails '--tmpfs /tmp' objstore-node serve --throwaway --address :9200 --console-address off
-        fails '--tmpfs /tmp' objstore-node serve --dev --address :9200 --console-address off
+        fails '--tmpfs /tmp' objstore-node serve --throwaway --address :9200 --console-address :9201
+        fails '--tmpfs /tmp' objstore-node serve --dev --address :9200 --console-address :9201
     """
     run_script(script, f"--volume={volume}:/data", f"--volume={EXAMPLE}:/setup.toml:ro")
 
