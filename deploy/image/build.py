@@ -50,7 +50,7 @@ def copy_context(context: Path) -> None:
         (context / name).parent.mkdir(parents=True, exist_ok=True)
         if (ROOT / name).is_dir():
             ignored = shutil.ignore_patterns("__pycache__")
-            shutil.copytree(ROOT / name, context / name, ignore=ignored)
+            shutil.copytree(ROOT / name, context / name, symlinks=True, ignore=ignored)
         else:
             shutil.copy2(ROOT / name, context / name)
 

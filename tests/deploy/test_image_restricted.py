@@ -62,7 +62,7 @@ def test_the_commands_work_on_a_new_volume_or_say_what_they_need(volume) -> None
         test "$(s3 http://localhost:9000/box/key)" = kept
 
         fails '--tmpfs /tmp' objstore-node serve --throwaway --address :9200 --console-address :9201
-        fails '--tmpfs /tmp' objstore-node serve --dev --address :9200 --console-address :9201
+        fails '--tmpfs /tmp' objstore-node serve --dev --address 127.0.0.1:9200 --console-address 127.0.0.1:9201
     """
     run_script(script, f"--volume={volume}:/data", f"--volume={EXAMPLE}:/setup.toml:ro")
 

@@ -111,7 +111,7 @@ backup:
   resources:
     requests: {cpu: 250m, memory: 512Mi}
 
-# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+# Any user and group work. On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
