@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import json
 from functools import partial
 from typing import Any, Final
@@ -16,6 +17,8 @@ from objstore.model.key_ids import key_name, names_default_key
 from objstore.model.names import BucketId, BucketName, is_bucket_name
 from objstore.model.objects import BucketRecord
 from objstore.policy.document import compile_bucket_policy, require_supported
+from objstore.policy.principals import names_in
+from objstore.policy.statement import Policy
 from objstore.s3.configurations import KINDS
 from objstore.s3.inputs import CreateBucketInput
 from objstore.service.pitr.records import RestoreRecords
@@ -223,10 +226,29 @@ class BucketPlanner:
             )
             error = ValueError if is_declared else Conflict
             raise error("it is public, but public_access_block has BlockPublicPolicy")
+        if self._plan.is_for_tests:
+            return await self._bind_present(bucket, policy)
         try:
             return await self._principals.of(policy, bucket.owner)
         except MalformedPolicy as missing:
             raise Conflict(cause_of(missing)) from None
+
+    async def _bind_present(
+        self, bucket: BucketRecord, policy: Policy
+    ) -> tuple[tuple[str, str], ...]:
+        """Leave the missing principals unbound. They then match by name, so a test can still create them."""
+        found: list[tuple[str, str]] = []
+        for name in sorted(names_in(policy)):
+            alone = replace(policy.statements[0], principals=frozenset({name}))
+            try:
+                found += await self._principals.of(
+                    dataclasses.replace(policy, statements=(alone,)), bucket.owner
+                )
+            except MalformedPolicy:
+                self._plan.notes.append(
+                    f"The policy of the bucket {bucket.name} names {name}, which does not exist here."
+                )
+        return tuple(found)
 
     async def _check_versioning(self, stored: BucketRecord | None, new: dict[str, Any]) -> None:
         keys = ("versioning", *_NEED_VERSIONING)

@@ -9,6 +9,7 @@ import re
 import tomllib
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from difflib import get_close_matches
 from functools import cache, partial
@@ -25,7 +26,7 @@ from objstore.s3.public_policies import ACCESS_LEVELS, public_policy
 from objstore.setup.problems import Problems, SetupError
 from objstore.setup.schema import BucketPolicy, Document, SecretSource, SetupFile
 
-__all__ = ["Setup", "SetupError", "decode_setup", "load_setup", "parse_setup"]
+__all__ = ["Setup", "SetupError", "SetupForTests", "decode_setup", "load_setup", "parse_setup"]
 
 _BYTES_MAX: Final = 16 * 1024 * 1024
 _VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -41,20 +42,20 @@ class Setup:
     file: SetupFile
     secrets: dict[str, str] = field(repr=False)
 
-    def credentials(self) -> dict[str, tuple[str, str]]:
-        """Return the access key and the secret key of each user and service account that has a `secret_key`."""
-        found: dict[str, tuple[str, str]] = {}
-        for _, name, key in self.file.key_pairs():
-            if key.secret_key:
-                found.setdefault(name, (key.access_key, self.secrets[key.access_key]))
-        return found
-
     def key_pairs(self) -> list[tuple[str, str]]:
         return list(self.secrets.items())
 
     def encode(self) -> str:
         """Return the form for the admin API, with the secrets. Compression fits thousands of users into one request."""
         return base64.b64encode(zlib.compress(msgspec.json.encode(self))).decode()
+
+
+class SetupForTests(Setup):
+    """The setup of a test server, which may lack whatever the file expects from its store (`stand_ins`)."""
+
+
+class _AbsentSecret(ValueError):
+    """The variable or the file of a secret is missing or empty."""
 
 
 def decode_setup(text: str) -> Setup:
@@ -70,9 +71,14 @@ def load_setup(
     read_secret: Callable[[SecretSource], str] | None = None,
     *,
     before_read: Callable[[Path], None] = lambda _: None,
+    needs_secrets: bool = True,
 ) -> Setup:
-    """Raises `SetupError`. `read_secret` replaces the reading of variables and secret files. `before_read` gets each file."""
+    """Raises `SetupError`. `read_secret` replaces the reading of variables and secret files. `before_read` gets each file.
+
+    Without `needs_secrets`, an absent secret is no error, and the result lacks it.
+    """
     problems, secrets = Problems(), {}
+    tolerated = () if needs_secrets else (_AbsentSecret,)
 
     def located(name: str) -> Path:
         before_read(found := Path(path).parent / name)
@@ -82,7 +88,7 @@ def load_setup(
     with problems.at(str(path)):
         file = parse_setup(_read(located(Path(path).name)), lambda name: _read(located(name)))
         for section, name, key in file.key_pairs():
-            with problems.at(f"{section}.{name}.secret_key"):
+            with problems.at(f"{section}.{name}.secret_key"), suppress(*tolerated):
                 if key.secret_key:
                     secrets[key.access_key] = _printable(read_secret(_one_form(key.secret_key)))
     problems.require_none()
@@ -216,9 +222,12 @@ def _one_form(source: SecretSource) -> SecretSource:
 
 def _read_secret(located: Callable[[str], Path], source: SecretSource) -> str:
     if source.file:
-        return first_line(str(located(os.path.expanduser(source.file))))  # noqa: PTH111 - it does not raise
+        try:
+            return first_line(str(located(os.path.expanduser(source.file))))  # noqa: PTH111 - it does not raise
+        except ValueError as error:
+            raise _AbsentSecret(str(error)) from None
     if not (secret := plain(os.environ.get(source.env, ""))):
-        raise ValueError(
+        raise _AbsentSecret(
             f"the variable {source.env} is not set, or is empty; to keep an existing secret, remove secret_key"
         )
     if secret != unquoted(secret):

@@ -73,6 +73,8 @@ class Plan:
     """Whether a server's start makes the run. It sets aside what it removes, and restores no revoked key."""
     may_be_truncated: bool = False
     """Whether a start applies a file that has no serial and that the store has never had. It removes no safeguard."""
+    is_for_tests: bool = False
+    """Whether policies may name principals that only the production store has."""
     owned: Owned = field(init=False)
     """`previous`, and the temporary settings of this run."""
     problems: Problems = field(default_factory=Problems)

@@ -10,7 +10,7 @@ from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.model.features import REVERSIBLE_STARTS, SETUP_FILES, Feature
 from objstore.model.instant import Instant
 from objstore.setup.buckets import BucketPlanner
-from objstore.setup.file import Setup
+from objstore.setup.file import Setup, SetupForTests
 from objstore.setup.identities import IdentityPlanner
 from objstore.setup.ledger import LastRun, Ledger, RunLock
 from objstore.setup.plan import Plan, Stage
@@ -18,6 +18,7 @@ from objstore.setup.policy_review import review_policies
 from objstore.setup.problems import cause_of
 from objstore.setup.records import Records
 from objstore.setup.set_aside import SetAside
+from objstore.setup.stand_ins import StandIns
 from objstore.setup.store import Store
 from objstore.setup.takeovers import Takeovers
 
@@ -110,6 +111,9 @@ class SetupRunner:
         set_aside = await SetAside.read(self.store)
         takeovers = Takeovers(self.store, plan, last.file_digest)
         await takeovers.read(self.ledger.digest(setup.file))
+        if isinstance(setup, SetupForTests):
+            plan.is_for_tests = True
+            setup = await StandIns(self.store, before, setup, plan.notes).applied()
         identities = IdentityPlanner(self.store, setup, plan, before, set_aside, self.ledger)
         await identities.plan(takeovers)
         await BucketPlanner(

@@ -6,12 +6,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
-__all__ = ["OWN_HEADER", "SETUP_NAME", "Endpoint", "TlsFiles"]
+__all__ = ["OWN_HEADER", "SETUP_NAME", "Endpoint", "ServerFailed", "TlsFiles"]
 
 OWN_HEADER: Final = "x-objstore-kit"
 """Marks the requests of the kit itself."""
 SETUP_NAME: Final = "setup"
 """The file in the scratch directory through which the server gets its encoded setup."""
+
+
+class ServerFailed(RuntimeError):
+    """The server did not start, or exited. The message ends with the last lines of its log, or with the next step."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,42 +3,31 @@
 from __future__ import annotations
 
 import os
-import sys
-from pathlib import Path
 from typing import Final
 
-__all__ = ["command_line", "inherited_environment"]
+from objstore.testing.installation import Installation, find_installation
 
-_LAUNCH: Final = Path(__file__).with_name("process") / "launch.py"
-_NOT_FOR_SERVERS: Final = (
-    "OBJSTORE_",
-    "COVERAGE_PROCESS_",
-    "COV_CORE_",
-    "NOTIFY_SOCKET",
-    "WATCHDOG_",
-    "PYTHON",
+__all__ = ["MINIO_OPTIONS", "command_line", "inherited_environment"]
+
+MINIO_OPTIONS: Final = (
+    "--minio-dialect",
+    "--signature-v2",
+    "--ignore-canned-acls",
+    "--list-accessible-buckets",
+    "--allow-lock-without-checksum",
+    "--ignore-unknown-roles",
 )
-"""Beginnings of names in a shell's environment that are meant for other processes than ours."""
-_WHERE_MODULES_ARE: Final = (
-    "PYTHONPATH",
-    "PYTHONUSERBASE",
-    "PYTHONNOUSERSITE",
-    "PYTHONPYCACHEPREFIX",
-    "PYTHONDONTWRITEBYTECODE",
-)
-"""What a server has of the settings for Python; others trace memory, debug or warn, and make it slow or talkative."""
+"""The options with which `serve` accepts and denies the same requests as `server`."""
 
 
-def command_line(*, knows_path: bool = True) -> list[str]:
-    """Return how the program is started; `knows_path` where PYTHONPATH is that of the shell, which is looked through last."""
-    shell_path = os.environ.get("PYTHONPATH", "") if knows_path else ""
-    return [sys.executable, "-P", str(_LAUNCH), shell_path]
+def command_line(installation: Installation | None = None, *, knows_path: bool = True) -> list[str]:
+    """Return the start of a server's command line. With `knows_path`, its PYTHONPATH is the shell's, and is searched last."""
+    installation = installation or find_installation()
+    shell_path = os.environ.get("PYTHONPATH", "") if knows_path and installation.is_own else ""
+    launch = installation.package / "testing" / "process" / "launch.py"
+    return [installation.python, "-P", str(launch), shell_path]
 
 
 def inherited_environment() -> dict[str, str]:
-    """Return the environment of this process without what is meant for others."""
-    return {
-        name: value
-        for name, value in os.environ.items()
-        if name in _WHERE_MODULES_ARE or not name.startswith(_NOT_FOR_SERVERS)
-    }
+    """Return the variables that a server of the default installation inherits."""
+    return find_installation().environment()

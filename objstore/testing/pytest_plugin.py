@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -44,10 +45,12 @@ _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
 _FROM_THE_BEGINNING = "objstore_environment"
 _SETUP_FILE = "objstore_setup_file"
 _USER = "objstore_user"
+_INSTALLATION = "objstore_installation"
 _MODES = {
     "lenient": "accept canned ACLs and lax bucket names, as moto does",
     "aws_rules": "enforce AWS's rules for bucket regions and archived objects",
     "beside_moto": "serve only S3, and leave the other AWS services to moto's mock_aws",
+    "minio_dialect": "allow and deny requests as `objstore-node server` does",
 }
 """Arguments of `S3Server`. Each is an ini option with the prefix `objstore_`."""
 _TWO_SERVERS = (
@@ -67,6 +70,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
     parser.addini(_SETUP_FILE, "a setup file for the server, relative to this configuration file")
     parser.addini(_USER, "the declared user whose keys are in the AWS_* variables; root by default")
+    parser.addini(_INSTALLATION, "another environment to run the server, or its objstore-node")
     for name, what in _MODES.items():
         parser.addini(f"objstore_{name}", what, type="bool", default=False)
 
@@ -74,10 +78,21 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Set the AWS environment before the suite is imported. The server starts when the first test requests it."""
+    plan = ExitStack()
+    early_config.add_cleanup(plan.close)
+    if place := early_config.getini(_INSTALLATION):
+        from objstore.testing.installation import default_installation  # noqa: PLC0415 - see `_new_server`
+
+        path = _folder(early_config) / Path(place).expanduser()
+        is_path = path.exists() or Path(place).name != place
+        plan.enter_context(default_installation(str(path) if is_path else place))
     if early_config.getini(_FROM_THE_BEGINNING):
-        plan = ExitStack()
-        early_config.add_cleanup(plan.close)
-        early_config.stash[_planned] = server = _new_server(early_config)
+        from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see `_new_server`
+
+        try:
+            early_config.stash[_planned] = server = _new_server(early_config)
+        except ServerFailed as error:
+            raise pytest.UsageError(str(error)) from None
         plan.callback(server.close)
         plan.enter_context(server.environment(user=early_config.getini(_USER) or None))
 
@@ -88,9 +103,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         return
     item.config.stash[_warmed] = True
     if not item.config.option.collectonly:
+        from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see below
         from objstore.testing.forks import warm_up  # noqa: PLC0415 - see below
 
-        warm_up()
+        with suppress(ServerFailed):  # The fixture reports it.
+            warm_up()
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -111,12 +128,16 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
         request.addfinalizer(lambda: plugins.unregister(reports))
 
 
+def _folder(config: pytest.Config) -> Path:
+    """Return the directory to which the paths in ini options are relative."""
+    return config.inipath.parent if config.inipath else config.rootpath
+
+
 def _new_server(config: pytest.Config) -> S3Server:
     from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
 
     modes = {name: config.getini(f"objstore_{name}") for name in _MODES}
-    folder = config.inipath.parent if config.inipath else config.rootpath
-    file = folder / path if (path := config.getini(_SETUP_FILE)) else None
+    file = _folder(config) / path if (path := config.getini(_SETUP_FILE)) else None
     return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, setup_file=file, **modes)
 
 

@@ -32,12 +32,13 @@ from objstore.testing.arrangements import Arrangements
 from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.aws_sessions import new_session, read_ahead
 from objstore.testing.buckets import lasting_bucket, remove_all_buckets
-from objstore.testing.endpoint import SETUP_NAME, TlsFiles
+from objstore.testing.endpoint import SETUP_NAME, ServerFailed, TlsFiles
 from objstore.testing.events import DEFAULT_EVENTS, EventReceiver, receiving_events
 from objstore.testing.forks import ServerProcess, forked
+from objstore.testing.installation import find_installation
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port, give_back
-from objstore.testing.program import command_line, inherited_environment
+from objstore.testing.program import MINIO_OPTIONS, command_line
 from objstore.testing.raw_client import RawCall
 from objstore.testing.seeds import put_object, sow
 from objstore.testing.server_link import ServerLink, ServerSilent
@@ -56,10 +57,6 @@ _making_clients = threading.Lock()
 """Creating a client changes `os.environ`, which all threads share."""
 _unclosed: set[S3Server] = set()
 """Servers to close when this process exits."""
-
-
-class ServerFailed(RuntimeError):
-    """The server did not start, or exited. The message ends with the last lines of its log."""
 
 
 class S3Server(Arrangements):
@@ -83,12 +80,13 @@ class S3Server(Arrangements):
         aws_rules: bool = False,
         beside_moto: bool = False,
         setup_file: Path | str | None = None,
+        minio_dialect: bool = False,
+        installation: Path | str | None = None,
     ) -> None:
+        self._installation = find_installation(installation)
         self._setup = None
         if setup_file is not None:
-            from objstore.testing.setup_file import load_test_setup  # noqa: PLC0415 - optional, and slow to import
-
-            self._setup = load_test_setup(setup_file)
+            self._setup = self._installation.describe_setup(setup_file)
         # With declared users, `mock_aws` would silently replace their keys with root's.
         elif beside_moto and (access_key, secret_key) == _KEYS:
             access_key, secret_key = _MOTO_KEYS
@@ -101,13 +99,14 @@ class S3Server(Arrangements):
             directories = (directories,)
         self._scratch = Path(tempfile.mkdtemp(prefix="objstore-test-"))
         if self._setup is not None:
-            (self._scratch / SETUP_NAME).write_text(self._setup.encode(), encoding="ascii")
+            (self._scratch / SETUP_NAME).write_text(self._setup["setup"], encoding="ascii")
         if not directories:
             directories = (self._scratch / "data",)
             directories[0].mkdir()  # what exists may have any name, and that of TMPDIR is not ours
         self.directories = tuple(map(Path, directories))
         self._buckets = (buckets,) if isinstance(buckets, str) else tuple(buckets)
         self._arguments = (arguments,) if isinstance(arguments, str) else tuple(arguments)
+        self._arguments += MINIO_OPTIONS if minio_dialect else ()
         self._environment = dict(environment or {})
         self._config = config
         self._port = port or free_port()
@@ -150,10 +149,11 @@ class S3Server(Arrangements):
             raise ValueError(
                 f"the user {user!r} needs setup_file=, or objstore_setup_file in pytest"
             )
-        if user not in (declared := self._setup.credentials()):
+        if user not in (declared := self._setup["credentials"]):
             names = ", ".join(declared) or "nobody"
             raise ValueError(f"the setup file has no key for {user!r}; it has keys for {names}")
-        return declared[user]
+        access_key, secret_key = declared[user]
+        return access_key, secret_key
 
     def client_arguments(self, *, user: str | None = None) -> dict[str, Any]:
         """Return keyword arguments for `boto3.client("s3", ...)`, for root or a user or service account of the setup file."""
@@ -249,7 +249,7 @@ class S3Server(Arrangements):
 
     def _launched(self, command: list[str], files: tuple[int, int]) -> ServerProcess:
         """Start the process with its control link and log. Without a custom environment, fork it from a warm process."""
-        launch = command_line(knows_path="PYTHONPATH" not in self._environment)
+        launch = command_line(self._installation, knows_path="PYTHONPATH" not in self._environment)
         environment = self._full_environment()
         if not self._environment and (process := forked(launch, command, environment, files)):
             return process
@@ -420,7 +420,7 @@ class S3Server(Arrangements):
             "OBJSTORE_ROOT_SECRET_KEY": self.secret_key,
             "OBJSTORE_CONSOLE_ADDRESS": "",
         }
-        return inherited_environment() | keys | self._environment
+        return self._installation.environment() | keys | self._environment
 
     def _wait_ready(self, link: ServerLink, process: ServerProcess) -> None:
         """Wait until the process reports readiness on its control link. Another program could be responding on its port."""

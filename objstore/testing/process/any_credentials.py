@@ -1,7 +1,8 @@
 """Made-up credentials for a throwaway server: an access key that the store has never had acts as root, with any secret.
 
 The product has no way to skip a signature, so the process is patched. Such a key gets a wildcard as its secret. Every signature
-made with it is the wildcard too, and matches anything. Real keys, including revoked ones, are checked as usual.
+made with it is the wildcard too, and matches anything. Real keys, including revoked ones, are checked as usual. A declared key
+whose secret is absent gets the wildcard too, but keeps its own permissions.
 """
 
 from __future__ import annotations
@@ -16,9 +17,10 @@ from objstore.policy.caller import Caller
 from objstore.s3.signature import keys, verify
 from objstore.service.identities import ROOT, Identities
 
-__all__ = ["accept_any_credentials"]
+__all__ = ["ANY_SECRET", "accept_any_credentials"]
 
-_WILDCARD: Final = secrets.token_hex(16).encode()
+ANY_SECRET: Final = secrets.token_hex(16)
+_WILDCARD: Final = ANY_SECRET.encode()
 _SIGNATURES: Final = (_WILDCARD, base64.b64encode(_WILDCARD))
 """Of Signature Versions 4 and 2."""
 
@@ -34,10 +36,11 @@ def accept_any_credentials() -> None:
         index_key(self, holder)
 
     def secret(self: Identities, access_key: str) -> str | None:
-        return secret_of(self, access_key) or (None if access_key in issued else _WILDCARD.decode())
+        return secret_of(self, access_key) or (None if access_key in issued else ANY_SECRET)
 
     def caller(self: Identities, access_key: str) -> Caller:
-        root = self.account_named(ROOT) if secret(self, access_key) == _WILDCARD.decode() else None
+        is_made_up = access_key not in issued and not secret_of(self, access_key)
+        root = self.account_named(ROOT) if is_made_up else None
         return root or caller_of(self, access_key)
 
     _patch(Directory, _index_key=remember)

@@ -27,6 +27,7 @@ class ControlHandler:
         self._calls: Mapping[str, Callable[..., Awaitable[Any]]] = {
             "reset": node.reset,
             "has_identities": node.has_identities,
+            "setup_notice": node.setup_notice,
             "snapshot": node.save,
             "restore": node.restore,
             "arrange": self._add_fault,

@@ -53,11 +53,9 @@ class ControlledNode:
         self._restores = scratch / RESTORES
         self._setup = None
         if (scratch / SETUP_NAME).exists():
-            from objstore.setup.file import decode_setup  # noqa: PLC0415 - optional, and slow to import
-            from objstore.testing.setup_file import with_master_keys  # noqa: PLC0415 - see above
+            from objstore.testing.process.setup_file import for_tests, read_described  # noqa: PLC0415 - optional, and slow to import
 
-            self._setup = decode_setup((scratch / SETUP_NAME).read_text(encoding="ascii"))
-            self._settings = with_master_keys(settings, self._setup)
+            self._settings, self._setup = for_tests(settings, read_described(scratch / SETUP_NAME))
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
@@ -164,6 +162,11 @@ class ControlledNode:
 
     async def has_identities(self) -> bool:
         return self.app.has_identities
+
+    async def setup_notice(self) -> str:
+        """Return the banner's line about the setup file, if the server has had anything to say about it."""
+        lines = (one for one in (await self.opened()).notices if one.startswith("Setup file"))
+        return next(lines, "").partition(". ")[2]
 
     async def save(self) -> int:
         """Save the content of the node, and return the number of the saved state."""

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import json
+
 import boto3
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore.config.minio.variables import MinioVariables
 from objstore.testing import S3Server, ServerFailed
+from objstore.testing.program import MINIO_OPTIONS
+from tests.kit.production_setup import NOTES, ROLE, check_production, write_production
 
 PRODUCTION = """
 [buckets.box]
@@ -69,6 +74,47 @@ def test_an_invalid_file_is_reported_with_its_place(tmp_path):
     path.write_text("[users.app]\npolicy = 1")
     with pytest.raises(ValueError, match=r"users\.app\.policy"):
         S3Server(setup_file=path)
-    path.write_text("[users.app]\npolicies = ['absent']")
+    path.write_text("[users.app]\npath = 'no slashes'")
     with pytest.raises(ServerFailed, match=r"users\.app"), S3Server(setup_file=path):
         pass
+
+
+def test_a_file_works_whatever_it_refers_to(tmp_path):
+    with S3Server(setup_file=write_production(tmp_path), syncs=False) as server:
+        check_production(server.client(), lambda name: server.client(user=name))
+        assert [note for note in NOTES if note not in server.ask("setup_notice")] == []
+
+        everyone = {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"}
+        trust = json.dumps({"Version": "2012-10-17", "Statement": everyone})
+        server.client("iam").create_role(RoleName="deployer", AssumeRolePolicyDocument=trust)
+        sts = server.client("sts", user="app")
+        keys = sts.assume_role(RoleArn=ROLE, RoleSessionName="ci")["Credentials"]
+        role = server.client(
+            aws_access_key_id=keys["AccessKeyId"],
+            aws_secret_access_key=keys["SecretAccessKey"],
+            aws_session_token=keys["SessionToken"],
+        )
+        assert role.get_object(Bucket="photos", Key="k")["Body"].read() == b"v"
+
+
+def test_a_file_stays_applied_across_a_restart(tmp_path):
+    with S3Server(setup_file=write_production(tmp_path), syncs=False) as server:
+        server.restart()
+        assert "already applied" in server.log_path.read_text(encoding="utf-8")
+        check_production(server.client(), lambda name: server.client(user=name))
+
+
+@pytest.mark.parametrize("minio_dialect", [False, True])
+def test_the_dialect_decides_whether_a_deny_covers_versions(tmp_path, minio_dialect):
+    path = write_production(tmp_path)
+    with S3Server(setup_file=path, syncs=False, minio_dialect=minio_dialect) as server:
+        app = server.client(user="app")
+        version = app.put_object(Bucket="locked", Key="k")["VersionId"]
+        objects = {"Objects": [{"Key": "k", "VersionId": version}]}
+        assert ("Errors" in app.delete_objects(Bucket="locked", Delete=objects)) == minio_dialect
+
+
+def test_the_dialect_has_every_flag_of_the_command_server():
+    flags = {name for name, value in MinioVariables({}).settings().items() if value is True}
+    flags.remove("bucket_directories")  # It concerns the volumes, not requests.
+    assert {option[2:].replace("-", "_") for option in MINIO_OPTIONS} == flags
