@@ -166,12 +166,13 @@ class Release:
             raise SetupError("the checkout changed during the build")
 
     def archives(self) -> None:
-        """Building the source archive, and the wheel from it."""
+        """Building the source archive, and both wheels from it."""
         run("git", "archive", "--prefix=commit/", f"--output={self.work}/commit.tar", self.commit)
         run("tar", "-xf", "commit.tar", cwd=self.work)
         options = ("--no-isolation", "--outdir", self.output)
         run(sys.executable, "-m", "build", *options, "commit", cwd=self.work)
         run("tar", "-xf", self.output / f"{self.name}.tar.gz", cwd=self.work)
+        run(sys.executable, "-m", "build", "--wheel", *options, "deploy/plugin", cwd=self.source)
 
     def installation(self) -> None:
         """Installing the wheel, and serving with it."""

@@ -147,15 +147,24 @@ def find_installation(place: Path | str | None = None) -> Installation:
     `place` is an environment's directory, its interpreter or its `objstore-node`. A bare name is also searched on PATH.
     """
     place = str(place or os.environ.get(VARIABLE) or "".join(_defaults[-1:]))
-    if place:
-        path = Path(os.path.expanduser(place))  # noqa: PTH111 - it does not raise
-        found = [path] if path.exists() else [*_on_path(str(path))] or [path]
-        problem = "the chosen installation of objstore cannot run the test server"
-    elif not (lack := _own_lack()):
+    if not place and not _own_lack():
         return _OWN
+    path = Path(os.path.expanduser(place))  # noqa: PTH111 - it does not raise
+    if place and path.exists():
+        place = str(path.absolute())
+    return _search(place, tuple(os.get_exec_path()))
+
+
+@cache
+def _search(place: str, folders: tuple[str, ...]) -> Installation:
+    """Try every match in the folders, because the first may be that of an installation without dependencies."""
+    matches = (shutil.which(place or _COMMAND, path=folder) for folder in folders if folder)
+    found = [Path(one) for one in dict.fromkeys(matches) if one]
+    if place:
+        found = found or [Path(place)]
+        problem = "the chosen installation of objstore cannot run the test server"
     else:
-        found = [*_on_path(_COMMAND)]
-        problem = f"this environment {lack}, and PATH has no usable {_COMMAND}"
+        problem = f"this environment {_own_lack()}, and PATH has no usable {_COMMAND}"
     causes = ""
     for path in found:
         try:
@@ -180,13 +189,6 @@ def _lack(package: Path, missing: list[str]) -> str:
     return f"lacks the server's dependencies, such as {missing[0]}" if missing else ""
 
 
-def _on_path(name: str) -> Iterator[Path]:
-    """Yield every match, because the first may be that of an installation without dependencies."""
-    found = (shutil.which(name, path=folder) for folder in os.get_exec_path() if folder)
-    return map(Path, dict.fromkeys(filter(None, found)))
-
-
-@cache
 def _probed(path: Path) -> Installation:
     asked = Installation(str(_interpreter_of(path)), Path())
     python, folder, version, missing = asked._run("-c", _PROBE, *_LIBRARIES)  # noqa: SLF001 - this module's class

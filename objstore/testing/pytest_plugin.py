@@ -78,23 +78,34 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Set the AWS environment before the suite is imported. The server starts when the first test requests it."""
-    plan = ExitStack()
-    early_config.add_cleanup(plan.close)
-    if place := early_config.getini(_INSTALLATION):
-        from objstore.testing.installation import default_installation  # noqa: PLC0415 - see `_new_server`
-
-        path = _folder(early_config) / Path(place).expanduser()
-        is_path = path.exists() or Path(place).name != place
-        plan.enter_context(default_installation(str(path) if is_path else place))
+    _choose_installation(early_config)
     if early_config.getini(_FROM_THE_BEGINNING):
         from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see `_new_server`
 
+        plan = ExitStack()
+        early_config.add_cleanup(plan.close)
         try:
             early_config.stash[_planned] = server = _new_server(early_config)
         except ServerFailed as error:
             raise pytest.UsageError(str(error)) from None
         plan.callback(server.close)
         plan.enter_context(server.environment(user=early_config.getini(_USER) or None))
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """A plugin that a conftest.py names is loaded too late for the hook above."""
+    _choose_installation(config)
+
+
+def _choose_installation(config: pytest.Config) -> None:
+    """The ini option also applies to the servers that the suite creates itself."""
+    if place := config.getini(_INSTALLATION):
+        from objstore.testing.installation import default_installation  # noqa: PLC0415 - see `_new_server`
+
+        path = _folder(config) / Path(place).expanduser()
+        is_path = path.exists() or Path(place).name != place
+        config.add_cleanup((stack := ExitStack()).close)
+        stack.enter_context(default_installation(str(path) if is_path else place))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
