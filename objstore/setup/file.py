@@ -42,6 +42,14 @@ class Setup:
     file: SetupFile
     secrets: dict[str, str] = field(repr=False)
 
+    def credentials(self) -> dict[str, tuple[str, str]]:
+        """Return the access key and the secret key of each user and service account that has a secret."""
+        found: dict[str, tuple[str, str]] = {}
+        for _, name, key in self.file.key_pairs():
+            if key.access_key in self.secrets:
+                found.setdefault(name, (key.access_key, self.secrets[key.access_key]))
+        return found
+
     def key_pairs(self) -> list[tuple[str, str]]:
         return list(self.secrets.items())
 

@@ -128,7 +128,7 @@ class StandIns:
         return False
 
     def _with_arns(self, policy: Any) -> Any:
-        """The ID of a deleted principal cannot be saved. An ARN that nobody has matches as little."""
+        """The ID of a deleted principal cannot be saved. It becomes an unused ARN, which matches no caller either."""
         prefix = f"arn:aws:iam::{self._store.root.identity.account_id}:user/deleted/"
         texts = (text for member, text in _texts(policy) if member == "AWS")
         arns = {text: prefix + text for text in texts if _PRINCIPAL_ID.fullmatch(text)}

@@ -22,8 +22,8 @@ class ServerReports:
         """`notice` is added to the report of each failure."""
         self._server, self._calms, self._notice = server, calms, notice
         self._begins_at = 0
-        with suppress(ServerFailed):  # A suite's own server may not be running yet.
-            if differences := server.ask("setup_notice"):
+        with suppress(ServerFailed):
+            if not server.has_ended and (differences := server.ask("setup_notice")):
                 self._notice = f"{notice}\nAbout the setup file: {differences}".lstrip()
 
     def pytest_runtest_logstart(self) -> None:

@@ -128,6 +128,16 @@ def test_the_whole_kit_works_with_the_command_on_path(scripts, tmp_path):
     assert "14 passed in" in output, output
 
 
+def test_a_failure_shows_what_the_setup_file_lacks(scripts, tmp_path):
+    (tmp_path / "test_one.py").write_text("def test_fails(s3_server): assert 0", encoding="utf-8")
+    (tmp_path / "setup.toml").write_text("users.app.policies = ['by-hand']", encoding="utf-8")
+    (tmp_path / "pytest.ini").write_text(
+        EXAMPLES["setup_options"] + "objstore_minio_dialect = true"
+    )
+    output = run_pytest(scripts, tmp_path, path=[OUR_COMMANDS])
+    assert "About the setup file: The policy by-hand of users.app is left out" in output
+
+
 def test_the_option_and_the_variable_name_the_environment(scripts, tmp_path):
     (tmp_path / "test_one.py").write_text(EXAMPLES["own_server"], encoding="utf-8")
     option = f"--override-ini=objstore_installation={os.path.relpath(sys.prefix, tmp_path)}"

@@ -147,7 +147,7 @@ def test_files_from_windows_have_the_same_meaning(tmp_path, encoding):
         (tmp_path / name).write_text(f"{text}\n", encoding, newline="\r\n")
     assert load_setup(tmp_path / "toml") == load_setup(EXAMPLE)
     setup = load_setup(tmp_path / "json")
-    assert (setup.file.policies, setup.key_pairs()) == ({"p": {"Id": "é"}}, [APP])
+    assert (setup.file.policies, setup.credentials()) == ({"p": {"Id": "é"}}, {"app": APP})
 
 
 @pytest.mark.parametrize(

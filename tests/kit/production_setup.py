@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import pytest
 from botocore.exceptions import ClientError
@@ -25,16 +28,20 @@ NOTES = (
 )
 
 
-def _policy(*statements):
+def _policy(*statements: object) -> dict[str, object]:
     return {"Version": "2012-10-17", "Statement": statements}
 
 
-def _on_photos(effect, action, *principals, **more):
-    statement = {"Effect": effect, "Action": action, "Resource": "arn:aws:s3:::photos/*"}
+def _on_photos(effect: str, action: str, *principals: str, **more: object) -> dict[str, object]:
+    statement: dict[str, object] = {
+        "Effect": effect,
+        "Action": action,
+        "Resource": "arn:aws:s3:::photos/*",
+    }
     return statement | {"Principal": {"AWS": principals}} | more
 
 
-def _inventory(name, **destination):
+def _inventory(name: str, **destination: object) -> dict[str, object]:
     destination = {"Bucket": "arn:aws:s3:::reports", "Format": "CSV"} | destination
     return {
         "Id": name,
@@ -98,12 +105,12 @@ _FILE = {
 }
 
 
-def write_production(folder):
+def write_production(folder: Path) -> Path:
     (path := folder / "production.json").write_text(json.dumps(_FILE), encoding="utf-8")
     return path
 
 
-def check_production(root, client_of):
+def check_production(root: Any, client_of: Callable[[str], Any]) -> None:
     """`root` is an S3 client, and `client_of` returns that of a declared user."""
     client_of("app").put_object(Bucket="photos", Key="k", Body=b"v")
     reader = client_of("reader")

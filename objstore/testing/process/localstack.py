@@ -57,7 +57,7 @@ _without_port = hosts._without_port  # noqa: SLF001 - every reading of a host st
 
 def with_localstack_hosts(listen: ListenSettings) -> ListenSettings:
     """Add LocalStack's domains. A domain cannot stand for every region, so this process is patched to ignore the region."""
-    hosts._without_port = _without_region  # type: ignore[assignment]  # noqa: SLF001 - see above
+    hosts._without_port = _without_region  # noqa: SLF001 - see above
     domains = (*listen.domains, f"s3.{_DOMAIN}", _DOMAIN, "s3.localhost")
     websites = (*listen.website_domains, f"s3-website.{_DOMAIN}")
     return replace(

@@ -15,20 +15,26 @@ from objstore.config.settings import Settings
 from objstore.setup.file import Setup, SetupError, SetupForTests, decode_setup, load_setup
 from objstore.setup.stand_ins import made_up_secret, master_keys
 
-__all__ = ["describe", "for_tests", "read_described"]
+__all__ = ["describe", "for_tests", "load_test_setup", "read_described", "with_master_keys"]
 
 
-def describe(path: str) -> dict[str, Any]:
-    """Return the encoded `setup` and the `credentials` by user, or an `error`. No secret is read: each key gets a test secret."""
+def load_test_setup(path: Path | str) -> Setup:
+    """No secret is read. Each key gets a test secret, also one without `secret_key`. Raises `ValueError`."""
     try:
         file = load_setup(path, lambda _: "unread-secret").file
     except SetupError as error:
-        return {"error": f"invalid setup file {path}:\n{error}"}
-    secrets, credentials = {}, dict[str, tuple[str, str]]()
-    for _, name, key in file.key_pairs():
-        secrets[key.access_key] = secret = made_up_secret(key.access_key)
-        credentials.setdefault(name, (key.access_key, secret))
-    return {"setup": Setup(file, secrets).encode(), "credentials": credentials}
+        raise ValueError(f"invalid setup file {path}:\n{error}") from None
+    keys = (key.access_key for _, _, key in file.key_pairs())
+    return SetupForTests(file, {key: made_up_secret(key) for key in keys})
+
+
+def describe(path: str) -> dict[str, Any]:
+    """Return the encoded `setup` and the `credentials` by user, or an `error`."""
+    try:
+        setup = load_test_setup(path)
+    except ValueError as error:
+        return {"error": str(error)}
+    return {"setup": setup.encode(), "credentials": setup.credentials()}
 
 
 def read_described(path: Path) -> Setup:
@@ -36,10 +42,15 @@ def read_described(path: Path) -> Setup:
 
 
 def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
-    """Return what a test server opens its node with. It creates the file's master keys at their first use."""
+    """Return the settings and the setup with which a test server opens its node."""
+    return with_master_keys(settings, setup), SetupForTests(setup.file, setup.secrets)
+
+
+def with_master_keys(settings: Settings, setup: Setup) -> Settings:
+    """Declare the master keys that the file names, so that the server creates them at their first use."""
     keys = dict.fromkeys((*settings.kms.kms_keys, *master_keys(setup.file)))
     kms = dataclasses.replace(settings.kms, kms_keys=tuple(keys))
-    return dataclasses.replace(settings, kms=kms), SetupForTests(setup.file, setup.secrets)
+    return dataclasses.replace(settings, kms=kms)
 
 
 if __name__ == "__main__":

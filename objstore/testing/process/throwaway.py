@@ -82,7 +82,7 @@ def _with_setup(settings: Settings) -> tuple[Settings, list[str]]:
         )
     secrets = dict.fromkeys(absent, ANY_SECRET) | read.secrets
     settings, setup = for_tests(settings, Setup(read.file, secrets))
-    node._configured_setup = lambda *_: setup  # type: ignore[assignment]  # noqa: SLF001 - both `serve` and `server` pass there
+    node._configured_setup = lambda *_: setup  # noqa: SLF001 - both `serve` and `server` pass there
     return replace(settings, s3=replace(settings.s3, setup_file=None)), notices
 
 
