@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import re
@@ -26,7 +27,15 @@ from objstore.s3.public_policies import ACCESS_LEVELS, public_policy
 from objstore.setup.problems import Problems, SetupError
 from objstore.setup.schema import BucketPolicy, Document, SecretSource, SetupFile
 
-__all__ = ["Setup", "SetupError", "SetupForTests", "decode_setup", "load_setup", "parse_setup"]
+__all__ = [
+    "Setup",
+    "SetupError",
+    "SetupForTests",
+    "decode_setup",
+    "load_setup",
+    "made_up_secret",
+    "parse_setup",
+]
 
 _BYTES_MAX: Final = 16 * 1024 * 1024
 _VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -60,6 +69,10 @@ class Setup:
 
 class SetupForTests(Setup):
     """The setup of a test server, which may lack whatever the file expects from its store (`stand_ins`)."""
+
+
+def made_up_secret(access_key: str) -> str:
+    return f"test-{hashlib.sha256(access_key.encode()).hexdigest()[:20]}"
 
 
 class _AbsentSecret(ValueError):

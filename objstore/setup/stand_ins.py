@@ -5,7 +5,6 @@ Each difference becomes a note of the plan. A file that is invalid in every stor
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -21,22 +20,18 @@ from objstore.model.key_ids import key_name
 from objstore.policy.principals import renamed
 from objstore.setup import schema
 from objstore.setup.bucket_settings import SETTINGS
-from objstore.setup.file import Setup
+from objstore.setup.file import Setup, made_up_secret
 from objstore.setup.problems import Conflict
 from objstore.setup.records import Records
 from objstore.setup.store import Store
 
-__all__ = ["StandIns", "made_up_secret", "master_keys"]
+__all__ = ["StandIns", "master_keys"]
 
 _Holder = TypeVar("_Holder", schema.User, schema.Group)
 _INVALID: Final = (ValueError, ObjstoreError, RecursionError)
 _NAMES_KEY: Final = ("kmsmasterkeyid", "keyid", "s3:x-amz-server-side-encryption-aws-kms-key-id")
 _PRINCIPAL_ID: Final = re.compile(r"(?:AIDA|AROA)[A-Z0-9]+(?::[\w+=,.@-]+)?", re.ASCII)
 """How an export shows a deleted user, role or session."""
-
-
-def made_up_secret(access_key: str) -> str:
-    return f"test-{hashlib.sha256(access_key.encode()).hexdigest()[:20]}"
 
 
 def master_keys(file: schema.SetupFile) -> list[str]:

@@ -12,8 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from objstore.config.settings import Settings
-from objstore.setup.file import Setup, SetupError, SetupForTests, decode_setup, load_setup
-from objstore.setup.stand_ins import made_up_secret, master_keys
+from objstore.setup.file import (
+    Setup,
+    SetupError,
+    SetupForTests,
+    decode_setup,
+    load_setup,
+    made_up_secret,
+)
 
 __all__ = ["describe", "for_tests", "load_test_setup", "read_described", "with_master_keys"]
 
@@ -48,6 +54,8 @@ def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
 
 def with_master_keys(settings: Settings, setup: Setup) -> Settings:
     """Declare the master keys that the file names, so that the server creates them at their first use."""
+    from objstore.setup.stand_ins import master_keys  # noqa: PLC0415 - slow, and `describe` does not need it
+
     keys = dict.fromkeys((*settings.kms.kms_keys, *master_keys(setup.file)))
     kms = dataclasses.replace(settings.kms, kms_keys=tuple(keys))
     return dataclasses.replace(settings, kms=kms)
