@@ -257,7 +257,9 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, str]:
     return {
         name: text
         for name, text in environ.items()
-        if name.startswith("OBJSTORE_") and name != CONFIG_ENV and not is_service_link(name, text)
+        if name.startswith("OBJSTORE_")
+        and name not in {CONFIG_ENV, "OBJSTORE_INSTALLATION"}  # The latter is for the test kit.
+        and not is_service_link(name, text)
     }
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from objstore import __version__
+from objstore.config.sources import load_settings
 from objstore.testing import S3Server, ServerFailed, installation
 from objstore.testing.installation import VARIABLE, default_installation, find_installation
 
@@ -99,3 +100,9 @@ def test_a_command_of_another_kind_is_reported(tmp_path):
     (path := tmp_path / "objstore-node").write_bytes(b"#!/bin/sh\n" + bytes(range(256)))
     with pytest.raises(ServerFailed, match="its Python interpreter was not found"):
         find_installation(path)
+
+
+def test_the_variable_is_not_mistaken_for_a_misspelled_setting():
+    assert load_settings(flags={}, environ={VARIABLE: "elsewhere"}) == load_settings(
+        flags={}, environ={}
+    )
