@@ -28,6 +28,8 @@ class Timeouts(NamedTuple):
     """For a write to the mirror of etcd. On an overloaded machine, a healthy drive can take 3 seconds."""
     copy_stall_s: float = 60.0
     audit_stall_s: float = 10.0
+    heartbeat_s: float = 5.0
+    """A drive whose heartbeat file has not changed for this long is no longer in use."""
     drive_poll_s: float = 0.5
     drive_probe_s: float = 10.0
     slow_read_s: float = 2.0

@@ -21,6 +21,7 @@ from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.text import printable
 from objstore.config.volumes import concerns_minio, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
+from objstore.machine.filesystems import zfs_pool
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -412,11 +413,11 @@ def _describe_verification(manifest: BackupManifest) -> None:
         )
 
 
-def _filesystems(dirs: Sequence[Path]) -> set[int]:
-    found = set()
+def _filesystems(dirs: Sequence[Path]) -> set[int | str]:
+    found = set[int | str]()
     for directory in dirs:
         with suppress(OSError):  # A failed drive may be listed.
-            found.add(directory.stat().st_dev)
+            found.add(zfs_pool(directory) or directory.stat().st_dev)
     return found
 
 

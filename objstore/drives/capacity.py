@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
-from objstore.drives.mounts import Mount, mount_of, read_mounts
 from objstore.free_space import UNKNOWN_BYTES
 from objstore.jobs.job import Job, JobState, Scope
+from objstore.machine.mounts import Mount, mount_of, read_mounts
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import DriveId
 from objstore.storage.posix_drive import PosixDrive

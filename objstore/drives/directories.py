@@ -74,6 +74,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
+from objstore.storage.volume_probe import MANDATORY_LOCKS
 from objstore.survey import attempt, guarded, hangs
 from objstore.tasks import Changes, shielded
 
@@ -281,8 +282,11 @@ class DataDirectories:
         try:
             self.format(data_dir)
         except DriveUnavailable as error:
+            cause = f"{data_dir.directory} cannot be used: {error}"
+            if MANDATORY_LOCKS in cause:  # It names the next step.
+                raise StartupError(cause) from error
             raise StartupError(
-                f"{data_dir.directory} cannot be used: {error}",
+                cause,
                 next_step=f"use an empty directory that user {user_name(machine.user_id())} can write to, on a filesystem "
                 "with fsync, file locks and free space (see its quota, or minfreespace of mergerfs)",
             ) from error

@@ -31,16 +31,17 @@ from objstore.cluster.rings import DATA_RINGS
 from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
-from objstore.drives.mounts import read_mounts
 from objstore.drives.newer_files import newer_file
 from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
 from objstore.free_space import space_of
 from objstore.machine import user_name
+from objstore.machine.mounts import read_mounts
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
+from objstore.model.system_entries import is_system_entry
 from objstore.sqlite.file import OBSTACLES, forget_cached, open_reader
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
@@ -366,7 +367,8 @@ def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[
     siblings: list[Path] = []
     for parent in {directory.parent for directory in responding(named)}:
         with suppress(OSError):
-            siblings += (at for at in islice(parent.iterdir(), NEIGHBOURS_MAX) if at not in named)
+            found = islice(parent.iterdir(), NEIGHBOURS_MAX)
+            siblings += (at for at in found if at not in named and not is_system_entry(at.name))
     # Only a mount point or a link can lead to another filesystem, which may hang although the parent responds.
     points = read_mounts()
     real = {parent: Path(os.path.realpath(parent)) for parent in {at.parent for at in siblings}}
@@ -435,7 +437,7 @@ def _mount_above(path: Path) -> Path:
 
 def _is_empty(path: Path) -> bool:
     try:
-        return path.is_dir() and next(path.iterdir(), None) is None
+        return path.is_dir() and all(is_system_entry(one.name) for one in path.iterdir())
     except OSError:
         return False
 

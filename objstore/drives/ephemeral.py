@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from objstore.drives.mounts import MOUNTS, Mount, mount_of, read_mounts
+from objstore.machine.mounts import MOUNTS, Mount, mount_of, read_mounts
 
 __all__ = ["ephemeral_directories"]
 

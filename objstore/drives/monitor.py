@@ -54,7 +54,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.sqlite.file import NO_SPACE, descriptors_of
 from objstore.storage.headroom import usage_of
-from objstore.storage.layout import IDENTITY_NAME, SHARDS_NAME, TMP_NAME, read_identity
+from objstore.storage.layout import IDENTITY_NAME, PROBE_NAME, SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
 from objstore.survey import HANGS, await_filesystem, hangs
@@ -92,7 +92,6 @@ RETRY_TIMEOUT_S: Final = 12.0
 A catalog that is corrupt or may have lost writes is discarded only once the other drives hold all committed log entries. If the
 wait times out, the catalog is kept.
 """
-PROBE_NAME: Final = "objstore-probe"
 _OTHER_DRIVE: Final = "it holds another drive of this node: restart the node to use it"
 _RETURNING: Final = "its directory is back, and is being returned to service"
 _log = structlog.get_logger("objstore.drives")
@@ -534,7 +533,7 @@ def _state_of(error: Exception) -> DriveState:
 def _last_change(directory: Path) -> int:
     """Return the latest mtime of a drive's root and shard directories, in nanoseconds. Raises `OSError`."""
     newest = (directory if directory.exists() else volume_of(directory)).stat().st_mtime_ns
-    for path in (directory / SHARDS_NAME, *directory.glob(f"{SHARDS_NAME}/*")):
+    for path in (directory / SHARDS_NAME, *directory.glob(f"{SHARDS_NAME}/??")):
         with contextlib.suppress(FileNotFoundError):
             newest = max(newest, path.stat().st_mtime_ns)
     return newest

@@ -77,7 +77,8 @@ def is_in_use(directory: Path) -> bool:
 
 def _stamp(folder: Path) -> object:
     with suppress(OSError):
-        files = (*folder.glob("*.sqlite"), *folder.glob("*.sqlite-wal"), *folder.glob(MARK_NAME))
+        names = ("[!.]*.sqlite", "[!.]*.sqlite-wal", MARK_NAME)
+        files = (path for name in names for path in folder.glob(name))
         return {(s.st_ino, s.st_size, s.st_mtime_ns) for s in map(os.stat, files)}
     return None
 

@@ -16,6 +16,7 @@ from objstore import machine
 from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Version
 from objstore.importer.report import Report
 from objstore.model.limits import MIB
+from objstore.model.system_entries import is_system_entry
 
 __all__ = ["DirectorySource", "content_type", "internal_format"]
 
@@ -88,7 +89,7 @@ class DirectorySource:
     async def is_deleted(self, version: Version) -> bool:
         try:
             with os.scandir(self._root) as entries:
-                if next(entries, None) is None:
+                if all(is_system_entry(os.fsdecode(entry.name)) for entry in entries):
                     return False  # This is what an unmounted file system looks like.
         except OSError:
             return False
@@ -116,6 +117,8 @@ class DirectorySource:
                         elif version := self._version(entry):
                             yield version
             except OSError as error:
+                if is_system_entry(os.fsdecode(directory.rpartition(b"/")[2])):
+                    continue  # Only root may read `lost+found`, for example.
                 if not unreadable:
                     unreadable.append(f"{os.fsdecode(directory)} cannot be read ({error.strerror})")
                     continue

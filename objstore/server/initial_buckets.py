@@ -21,12 +21,13 @@ from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
 from objstore.model.names import BucketName
 from objstore.model.startup import StartupError
+from objstore.model.system_entries import is_system_entry
 from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
 from objstore.s3.public_policies import public_policy
 from objstore.server.request_path import RequestPath
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.ports import Call
-from objstore.storage.layout import foreign_directories, misnamed_directories
+from objstore.storage.layout import foreign_directories, misnamed_directories, remove_folder
 from objstore.survey import responding
 
 __all__ = ["BucketDirectories", "create_configured_buckets", "retrying"]
@@ -157,7 +158,9 @@ def _is_beside_minio(directory: Path) -> bool:
 
 
 def _remove_empty(folder: Path) -> None:
-    """Remove the directory of a deleted bucket, so that the next start does not create it again. Never removes a file."""
+    """Remove the directory of a deleted bucket, so that the next start does not create it again. Its only files may be sidecars."""
     with suppress(OSError):
-        for path in (*sorted(folder.rglob("*"), reverse=True), folder):
-            path.rmdir()
+        for path in folder.iterdir():
+            if path.is_dir() and not (path.is_symlink() or is_system_entry(path.name)):
+                _remove_empty(path)
+        remove_folder(folder)

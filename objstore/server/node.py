@@ -471,8 +471,8 @@ def _notices(
         for directory, cause in ephemeral_directories(responding(settings.storage.dirs)).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
-    for directory in responding(settings.storage.dirs):
-        yield from (f"Filesystem    {directory} {lack}" for lack in volume_notices(directory))
+    for directory, lack in volume_notices(responding(settings.storage.dirs)):
+        yield f"Filesystem    {directory} {lack}"
     for drive in backend.inventory.counted(is_local=True):
         if drive.cause:
             yield f"OFFLINE       {drive.path}: {drive.cause}"

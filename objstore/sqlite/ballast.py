@@ -7,6 +7,9 @@ WAL's existing blocks, which no other file can take.
 The space is released in small steps, because the program that filled the drive immediately takes what the database leaves free.
 A copy-on-write filesystem frees no part of an extent, and at a quota it refuses to shorten a file. There the file is removed.
 
+ZFS accepts a preallocation but reserves nothing, and stores zeros in no space. A file server may use ZFS too. Unless a local
+filesystem shows that it has allocated the blocks, the file is therefore filled with random bytes.
+
 Only the database's writer thread uses the ballast file. It is not re-created in a directory that has been wiped.
 """
 
@@ -23,6 +26,7 @@ import apsw
 
 from objstore import machine
 from objstore.free_space import NO_ROOM, space_of
+from objstore.machine.filesystems import is_zfs
 from objstore.model.limits import KIB, MIB
 
 __all__ = ["BALLAST_BYTES", "SUFFIX", "BallastFile", "open_with_ballast"]
@@ -53,13 +57,13 @@ class BallastFile:
             return
         try:
             self._file = machine.open_file(self._path, os.O_RDWR | os.O_CREAT, 0o600)
-            drive, file = space_of(self._file), os.fstat(self._file)
+            drive, held_bytes = space_of(self._file), _allocated_bytes(self._file)
         except OSError:
             return
         self._size_bytes_max = drive.total_bytes // SMALL_DRIVE_SHARE
         self._size_bytes = min(size_bytes, self._size_bytes_max)
         self._step_bytes = max(STEP_BYTES_MIN, self._size_bytes // STEPS)
-        self._held_bytes = min(file.st_size, machine.allocated_bytes(file))
+        self._held_bytes = held_bytes
         self.allocate_if_due()
 
     @property
@@ -116,9 +120,9 @@ class BallastFile:
         self._close_file()
 
     def _remove(self) -> None:
+        self._close_file()
         with suppress(OSError):
             self._path.unlink()
-        self._close_file()
 
     def _close_file(self) -> None:
         file, self._file, self._held_bytes = self._file, -1, 0
@@ -131,14 +135,28 @@ class BallastFile:
                 self._database.stat()
                 self._file = machine.open_file(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             if space_of(self._file).free_bytes >= 2 * size_bytes:
-                if not machine.reserve(self._file, size_bytes):
-                    machine.write_at(self._file, bytes(size_bytes), 0)
+                is_remote = machine.reports_errors_at_sync(self._path.parent)
+                if is_remote or not self._reserve(size_bytes):
+                    self._fill(size_bytes)
                 # Unsynced bytes could exceed a hidden quota. Releasing them would then free no space.
-                if machine.reports_errors_at_sync(self._path.parent):
+                if is_remote:
                     machine.sync_content(self._file)
                 self._held_bytes = max(self._held_bytes, size_bytes)
         except OSError:
             self._truncate(self._held_bytes)
+
+    def _reserve(self, size_bytes: int) -> bool:
+        # Where the C library imitates the call with zeros, ZFS counts their blocks until it has compressed them.
+        if is_zfs(self._path.parent) or not machine.reserve(self._file, size_bytes):
+            return False
+        return _allocated_bytes(self._file) >= size_bytes
+
+    def _fill(self, size_bytes: int) -> None:
+        """No part repeats, because the filesystem may also deduplicate."""
+        if self._held_bytes < size_bytes:
+            offset = os.lseek(self._file, self._held_bytes - self._held_bytes % MIB, os.SEEK_SET)
+            while offset < size_bytes:
+                offset += os.write(self._file, os.urandom(min(MIB, size_bytes - offset)))
 
     def _truncate(self, size_bytes: int) -> None:
         self._held_bytes = size_bytes
@@ -148,6 +166,12 @@ class BallastFile:
         except OSError as error:
             if error.errno in NO_ROOM:
                 self._remove()
+
+
+def _allocated_bytes(descriptor: int) -> int:
+    """ZFS counts new blocks only after some seconds. A file that seems short for that reason is merely written again."""
+    file = os.fstat(descriptor)
+    return min(file.st_size, machine.allocated_bytes(file))
 
 
 def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:

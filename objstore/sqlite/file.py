@@ -50,6 +50,7 @@ __all__ = [
     "close_writer",
     "descriptors_of",
     "forget_cached",
+    "open_private",
     "open_reader",
     "open_writer",
     "sync_directory",
@@ -234,6 +235,12 @@ def forget_cached(path: Path) -> None:
             finally:
                 machine.forget_pages(descriptor)
                 os.close(descriptor)
+
+
+def open_private(path: Path) -> apsw.Connection:
+    """Open a file that no other connection uses. It takes no locks, which SQLite cannot upgrade on an SMB share."""
+    vfs = next((name for name in apsw.vfs_names() if name.endswith("-none")), None)
+    return apsw.Connection(str(path), vfs=vfs)
 
 
 def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:

@@ -34,7 +34,7 @@ def overlay(directory: Path, folder: Path) -> Iterator[None]:
     """Make this process use views in the new `folder` instead of a directory's databases. Raises `OSError`."""
     folder, views = folder.resolve(), {}
     folder.mkdir()
-    for path in directory.absolute().glob("*.sqlite"):
+    for path in directory.absolute().glob("[!.]*.sqlite"):
         view = folder / path.name
         try:
             for end in ("-wal", "-journal"):

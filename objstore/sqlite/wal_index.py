@@ -1,7 +1,9 @@
 """The WAL index of a database in `/dev/shm`, for filesystems on which SQLite cannot map it beside the database.
 
-Some filesystems have no shared memory maps. On a full copy-on-write filesystem, a write to one kills the process with SIGBUS. The
-index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, provided that all
+Some filesystems have no shared memory maps. On a full copy-on-write filesystem, a write to one kills the process with SIGBUS. In a
+shared folder of a virtual machine, neither the maps nor the locks that guard them are reliable.
+
+The index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, provided that all
 processes use the same one. They verify that by their locks. One that has another `/dev/shm` gets the index from `index_socket`.
 
 SQLite has no setting for the place. But it appends `-shm` to the path of a process's first connection to a file, and shares that
@@ -34,11 +36,13 @@ import apsw
 
 from objstore import machine
 from objstore.free_space import NO_ROOM
+from objstore.machine.filesystems import shared_folder_type
 from objstore.sqlite.index_socket import offer_index, offered_indexes, remove_sockets
 
 __all__ = [
     "INDEX_BYTES",
     "IN_MEMORY",
+    "WITHOUT_LOCKS",
     "IndexUnavailableError",
     "connect_in_memory",
     "index_of",
@@ -49,6 +53,8 @@ INDEX_BYTES: Final = 128 * 1024
 """Bytes to preallocate for the WAL index (`-shm`). Enough for a 64 MiB WAL; a WAL exceeds that only if checkpoints stall."""
 IN_MEMORY: Final[set[Path]] = set()
 """The directories of the databases that this process has opened with an index in memory."""
+WITHOUT_LOCKS: Final[set[Path]] = set()
+"""The directories in which this process has found that locks do not exclude."""
 _MEMORY: Final = Path("/dev/shm")  # noqa: S108 - `_is_trusted` checks each folder in it
 _PREFIX: Final = "objstore-wal-index-"
 _VFS_NAME: Final = "objstore-anchor"
@@ -75,8 +81,13 @@ def index_of(path: Path) -> Path:
 
 def needs_memory_index(path: Path) -> bool:
     """Return whether the filesystem or another process calls for an index in memory. Without /proc, there is none."""
-    is_due = machine.is_copy_on_write(path.parent) or index_of(path).parent != path.parent
+    is_due = _is_unsafe_to_map(path.absolute().parent) or index_of(path).parent != path.parent
     return is_due and "/proc" not in machine.LACKING
+
+
+def _is_unsafe_to_map(directory: Path) -> bool:
+    is_unguarded = directory in WITHOUT_LOCKS or bool(shared_folder_type(directory))
+    return is_unguarded or machine.is_copy_on_write(directory)
 
 
 def connect_in_memory(
@@ -177,7 +188,7 @@ def _install_index(path: Path, folder: Path, target: int) -> _Hold | None:
         except OSError as error:
             kind = apsw.FullError if error.errno in NO_ROOM else apsw.CantOpenError
             raise kind(str(error)) from error
-        if machine.is_copy_on_write(path.parent):  # Elsewhere, no process can map that file.
+        if _is_unsafe_to_map(path.parent):  # Elsewhere, no process can map that file.
             is_blocked = machine.is_locked_by_others(beside, size_bytes=1)
             if not is_blocked and machine.is_locked_by_others(beside, _IN_USE_LOCK):
                 os.dup2(beside, target, inheritable=False)  # An older release was first.

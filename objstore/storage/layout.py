@@ -8,14 +8,15 @@
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
     tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
+    tmp/heartbeat          shows that the drive is in use, where locks cannot be trusted (`heartbeat`)
     tmp/origins/           links to the files of healed copies, by their origin (`origins`)
     tmp/sweep/             the references that an unfinished sweep has collected
     trash/                 deleted shards, in folders by the time of the delete (`trash`)
     quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
 
-A directory is formatted only if it contains nothing but empty subdirectories or the leftovers of an interrupted format, never if
-it has other files. A missing mount looks like an empty directory on another filesystem, so the caller must decide whether an
-empty directory may be formatted (`read_identity` returns None for it).
+A directory is formatted only if it contains nothing but empty subdirectories, system entries (`objstore.model.system_entries`) or
+the leftovers of an interrupted format, never if it has other files. A missing mount looks like an empty directory on another
+filesystem, so the caller must decide whether an empty directory may be formatted (`read_identity` returns None for it).
 
 A *shared* directory (the setting `bucket_directories`) may also hold entries of other programs, which are never changed.
 Only these prevent formatting it: one of objstore's own names, MinIO's metadata, and a bucket directory that contains files.
@@ -23,8 +24,10 @@ Only these prevent formatting it: one of objstore's own names, MinIO's metadata,
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
@@ -37,6 +40,7 @@ import xxhash
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, is_bucket_name
+from objstore.model.system_entries import is_sidecar, is_system_entry
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
 from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
@@ -46,11 +50,13 @@ from objstore.survey import HANGS, hangs
 __all__ = [
     "BOOTSTRAP_NAME",
     "CLUSTER_SECRET_NAME",
+    "HEARTBEAT_NAME",
     "IDENTITY_NAME",
     "LAST_BACKUP_NAME",
     "MARK_NAME",
     "NODE_NAME",
     "ORIGINS_NAME",
+    "PROBE_NAME",
     "QUARANTINE_NAME",
     "SHARDS_NAME",
     "SWEEP_NAME",
@@ -66,6 +72,7 @@ __all__ = [
     "quarantine_files",
     "read_identity",
     "remove_files",
+    "remove_folder",
     "replace_identity",
     "shard_path",
 ]
@@ -78,6 +85,8 @@ BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
 TMP_NAME: Final = "tmp"
+PROBE_NAME: Final = "objstore-probe"
+HEARTBEAT_NAME: Final = f"{TMP_NAME}/heartbeat"
 ORIGINS_NAME: Final = f"{TMP_NAME}/origins"
 SWEEP_NAME: Final = f"{TMP_NAME}/sweep"
 TRASH_NAME: Final = "trash"
@@ -90,17 +99,7 @@ _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
 _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
 # A running node may write the two mark files into a directory that was just wiped.
 _FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, BOOTSTRAP_NAME, MARK_NAME, NODE_NAME)
-_PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
-"""Names of files such as `.gitkeep`, which do not count as content when checking whether a directory is empty."""
 _IGNORED_NAMES: Final = (
-    "lost+found",  # filesystems and NAS devices create these, and re-create them if removed
-    ".snapshot",
-    ".snapshots",
-    "#snapshot",
-    "#recycle",
-    "@eaDir",
-    *_PLACEHOLDERS,
-    "System Volume Information",
     *(f".{name}.tmp" for name in _FILES_WITHOUT_DATA),
     *_FILES_WITHOUT_DATA[1:],
     CLUSTER_SECRET_NAME,
@@ -132,14 +131,31 @@ def shard_path(directory: Path, shard_id: ShardId) -> Path:
 
 
 def files_in(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
-    """Yield the files of a folder. Subfolders are skipped, because a NAS may put its own index folder into every directory."""
+    """Yield the files of a folder, without subfolders and system entries."""
     with suppress(FileNotFoundError), os.scandir(folder) as entries:
         for entry in entries:
             try:
-                if not entry.is_dir():
+                if not (entry.is_dir() or is_system_entry(entry.name)):
                     yield folder / entry.name, entry.stat(follow_symlinks=False)
             except FileNotFoundError:
                 continue
+
+
+def remove_folder(folder: Path) -> None:
+    """Remove a folder that is empty, or has only the sidecars of a file manager or a NAS. Raises `OSError`."""
+    try:
+        folder.rmdir()
+    except OSError as error:
+        if error.errno not in {errno.ENOTEMPTY, errno.EEXIST}:
+            raise
+        with os.scandir(folder) as entries:
+            if not all(is_sidecar(entry.name) for entry in entries):
+                raise
+        for path in folder.iterdir():
+            with suppress(OSError):  # They can belong to another user.
+                if is_sidecar(path.name):
+                    (shutil.rmtree if path.is_dir() else os.unlink)(path)
+        folder.rmdir()
 
 
 def origin_entry(directory: Path, shard_id: ShardId) -> Path:
@@ -278,7 +294,7 @@ def _foreign_names(directory: Path, *, is_shared: bool) -> Iterable[str]:
     Files left by an interrupted attempt to format it do not count.
     """
     for entry in directory.iterdir():
-        if entry.name in _IGNORED_NAMES:
+        if _is_ignored(entry.name):
             continue
         if (
             entry.name in _OWN_DIRECTORIES
@@ -292,6 +308,10 @@ def _foreign_names(directory: Path, *, is_shared: bool) -> Iterable[str]:
             yield entry.name
 
 
+def _is_ignored(name: str) -> bool:
+    return name in _IGNORED_NAMES or is_system_entry(name)
+
+
 def _is_bucket_directory(entry: Path) -> bool:
     return is_bucket_name(entry.name) and os.path.isdir(entry)  # noqa: PTH112 - never raises
 
@@ -300,6 +320,8 @@ def _file_names(folder: Path) -> Iterable[str]:
     """Yield the names of the files in a tree. Unlike `rglob`, it never holds a whole folder in memory."""
     with os.scandir(folder) as entries:
         for entry in entries:
+            if is_system_entry(entry.name):
+                continue
             if not entry.is_dir():
                 yield entry.name
             elif not entry.is_symlink():
@@ -318,8 +340,7 @@ def foreign_directories(directory: Path, *, is_shared: bool) -> dict[Path, bool]
     found = (
         directory / name
         for name in sorted(names)
-        if (not is_shared or is_bucket_name(name))
-        and not (name in _IGNORED_NAMES or is_own_name(name))
+        if (not is_shared or is_bucket_name(name)) and not (_is_ignored(name) or is_own_name(name))
     )
     return {entry: _has_files(entry) for entry in found if os.path.isdir(entry)}  # noqa: PTH112 - never raises
 
@@ -328,18 +349,18 @@ def misnamed_directories(directory: Path) -> Iterator[Path]:
     """Yield the visible, empty subdirectories that may have been meant as buckets, but have invalid names. Raises `OSError`."""
     for entry in directory.iterdir():
         if not (
-            entry.name.startswith(".") or entry.name in _IGNORED_NAMES or is_bucket_name(entry.name)
+            entry.name.startswith(".") or _is_ignored(entry.name) or is_bucket_name(entry.name)
         ):
             with suppress(OSError):
                 if not entry.is_symlink() and all(
-                    one.name in _PLACEHOLDERS for one in entry.iterdir()
+                    is_system_entry(one.name) for one in entry.iterdir()
                 ):
                     yield entry
 
 
 def _has_files(path: Path) -> bool:
-    """Return whether a directory tree has any file or symlink, ignoring `.gitkeep` and the like. True if it is unreadable."""
-    if path.name in _PLACEHOLDERS:
+    """Return whether a directory tree has any file or symlink, ignoring system entries. True if it is unreadable."""
+    if is_system_entry(path.name):
         return False
     try:
         return path.is_symlink() or any(map(_has_files, path.iterdir()))

@@ -5,11 +5,12 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from objstore.machine.filesystems import is_zfs
 from objstore.model.limits import KIB
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
@@ -35,7 +36,8 @@ class NewFiles:
         self._root = directory
         self._system = system
         self._sync = sync
-        self._uses_unnamed_files = True
+        self._uses_unnamed_files = not is_zfs(directory)
+        """ZFS links an unnamed file only with its next transaction group, which can take seconds."""
         self._writes_directly = True
 
     def create(self, path: Path, prefix: bytes, payload: Buffer) -> None:
@@ -63,16 +65,19 @@ class NewFiles:
         """Write and sync a file without a name. Then pass `name` the function that links it, and return the result."""
         temporary, fd = self._open(path.parent, path)
         try:
-            self._fill(fd, prefix, payload)
-            self._sync(fd)
-            return name(partial(self._link, fd, temporary))
+            with ExitStack() as stack:
+                stack.callback(self._system.close, fd)
+                self._fill(fd, prefix, payload)
+                self._sync(fd)
+                if temporary is not None:
+                    stack.close()  # Some file servers cannot rename an open file.
+                return name(partial(self._link, fd, temporary))
         except OSError as error:
             if temporary is not None or error.errno not in NO_LINKS:
                 raise
             self._uses_unnamed_files = False
             return self.publish(path, prefix, payload, name)
         finally:
-            self._system.close(fd)
             if temporary is not None:
                 with suppress(FileNotFoundError):  # It was renamed.
                     self._system.unlink(temporary)

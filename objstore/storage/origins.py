@@ -18,7 +18,7 @@ from time import time  # noqa: TID251 - only compared with the times of files
 from typing import Final
 
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, parse_name
-from objstore.storage.layout import ORIGINS_NAME, files_in, origin_entry, shard_path
+from objstore.storage.layout import ORIGINS_NAME, files_in, origin_entry, remove_folder, shard_path
 from objstore.storage.system import System
 
 __all__ = ["Origins"]
@@ -114,8 +114,8 @@ class Origins:
             folder = self._folder / f"{number:02x}"
             yield from files_in(folder)
             with suppress(OSError):
-                folder.rmdir()
-        self._folder.rmdir()
+                remove_folder(folder)
+        remove_folder(self._folder)
 
     def _find(self, name: str) -> tuple[Path, os.stat_result] | None:
         if self._is_used and (shard_id := parse_name(name)) is not None:

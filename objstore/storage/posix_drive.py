@@ -5,7 +5,8 @@ thread, where `ShardDirectory` does the work. A hung drive can be suspended: wai
 `DriveUnavailable` until the hung call returns.
 
 A lock on the identity file prevents two nodes from serving one directory. Other processes of the node that holds the lock
-`join` the drive. They need no coordination, because shards are immutable and have unique names.
+`join` the drive. They need no coordination, because shards are immutable and have unique names. Where locks cannot be trusted,
+a `heartbeat` does the same job.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -23,6 +24,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from objstore import machine, timeouts, tracing
+from objstore.free_space import NO_ROOM
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
@@ -31,6 +33,7 @@ from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity, DriveUsage, NamePage, ShardLink, TrashReport
 from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
+from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
 from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
@@ -44,6 +47,7 @@ __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 
 T = TypeVar("T")
 
+_IN_USE: Final = "drive is in use by another process"
 _THREADS_DEFAULT: Final = 8
 _CHECK_GRACE_S: Final = 5.0
 """A shorter health check is no stall, because no request waits for it."""
@@ -86,13 +90,14 @@ class PosixDrive:
         shards: ShardDirectory,
         *,
         clock: Clock,
-        lock_fd: int,
+        claim: ExitStack | None = None,
         threads: int,
     ) -> None:
         self._identity = identity
         self._shards = shards
         self._clock = clock
-        self._lock_fd = lock_fd
+        self._claim = claim or ExitStack()
+        """Holds the lock and the heartbeat, if this process has them."""
         self.on_failure: Callable[[], None] = lambda: None
         self._threads = Threads(threads, f"drive-{identity.drive_id}")
         self._threads_count = threads
@@ -129,17 +134,18 @@ class PosixDrive:
         identity = _identity_within(directory, cluster_id)
         if is_overlaid(directory):  # This process only reads.
             shards = _shards_of(directory, identity, settings, system)
-            return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
-        lock_fd = _lock(directory, is_shared=False)
-        try:
+            return cls(identity, shards, clock=clock, threads=settings.threads)
+        with ExitStack() as stack:
+            stack.callback(os.close, _lock(directory, is_shared=False))
+            if not clear_heartbeat(directory):
+                raise DriveUnavailable(_IN_USE, drive=str(directory))
             complete_drive(directory, system)
             shards = _shards_of(directory, identity, settings, system)
             shards.empty_work_directory()
-            probe_volume(directory)
-        except BaseException:
-            os.close(lock_fd)
-            raise
-        return cls(identity, shards, clock=clock, lock_fd=lock_fd, threads=settings.threads)
+            if not probe_volume(directory):
+                _start_heartbeat(stack, directory, shards)
+            claim = stack.pop_all()
+        return cls(identity, shards, clock=clock, claim=claim, threads=settings.threads)
 
     @classmethod
     def join(
@@ -160,7 +166,7 @@ class PosixDrive:
         if not is_served(directory):
             raise DriveUnavailable("no server has the drive open", drive=str(directory))
         shards = _shards_of(directory, identity, settings, system)
-        return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
+        return cls(identity, shards, clock=clock, threads=settings.threads)
 
     def close(self, *, cancels: bool = True) -> None:
         """Close the drive and release its lock, without waiting for hung threads.
@@ -173,9 +179,7 @@ class PosixDrive:
         self._shards.close_files()
         self._threads.close(cancels=cancels)
         self._status_thread.close(cancels=cancels)
-        lock_fd, self._lock_fd = self._lock_fd, -1
-        if lock_fd >= 0:
-            os.close(lock_fd)
+        self._claim.close()
 
     @property
     def failure(self) -> str:
@@ -413,12 +417,22 @@ def _identity_within(directory: Path, cluster_id: str) -> DriveIdentity:
 
 
 def is_served(directory: Path) -> bool:
-    """Return whether a server holds the lock on a data directory."""
+    """Return whether a server holds the lock on a data directory, or keeps its heartbeat."""
     try:
         os.close(_lock(directory, is_shared=True))
     except DriveUnavailable:
         return True
-    return False
+    return is_beating(directory)
+
+
+def _start_heartbeat(stack: ExitStack, directory: Path, shards: ShardDirectory) -> None:
+    try:
+        stack.callback(Heartbeat(directory, shards.disable).stop)
+    except FileExistsError as error:
+        raise DriveUnavailable(_IN_USE, drive=str(directory)) from error
+    except OSError as error:
+        if error.errno not in NO_ROOM:  # A full drive must open, so that objects can be deleted.
+            raise
 
 
 def _lock(directory: Path, *, is_shared: bool) -> int:
@@ -430,9 +444,7 @@ def _lock(directory: Path, *, is_shared: bool) -> int:
             _flock(fd, is_shared=is_shared)
         except BlockingIOError as error:
             os.close(fd)
-            raise DriveUnavailable(
-                "drive is in use by another process", drive=str(directory)
-            ) from error
+            raise DriveUnavailable(_IN_USE, drive=str(directory)) from error
         except OSError as error:
             os.close(fd)
             reason = error.strerror or str(error)

@@ -45,6 +45,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
+from objstore.model.system_entries import is_system_entry
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import DriveUsage, NamePage, ShardLink
 from objstore.storage.format import (
@@ -58,6 +59,7 @@ from objstore.storage.format import (
     parse_name,
 )
 from objstore.storage.layout import (
+    HEARTBEAT_NAME,
     IDENTITY_NAME,
     QUARANTINE_NAME,
     SHARDS_NAME,
@@ -342,6 +344,7 @@ class ShardDirectory:
             except FileNotFoundError:
                 continue
             except OSError as error:
+                self._open_shards.drop((shard_id,))  # SMB may refuse until the file is closed.
                 raise self._translated(error) from error
         return count
 
@@ -375,9 +378,10 @@ class ShardDirectory:
 
     def empty_work_directory(self) -> None:
         """Remove the temporary files that a crashed process left in `tmp/`."""
+        heartbeat = self._root / HEARTBEAT_NAME
         try:
             for entry in (self._root / TMP_NAME).iterdir():
-                if not entry.is_dir():
+                if not (entry.is_dir() or entry == heartbeat or is_system_entry(entry.name)):
                     self._system.unlink(entry)
         except OSError as error:
             raise self._translated(error) from error
@@ -567,7 +571,7 @@ class ShardDirectory:
             self.check_in_service()
         except DriveUnavailable as unavailable:
             return unavailable
-        self._errors_count += 1
+        self._errors_count += error.errno != errno.EBUSY
         return DriveUnavailable(
             "drive I/O failed", drive=self._drive_id, reason=error.strerror or str(error)
         )

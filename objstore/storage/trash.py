@@ -20,7 +20,7 @@ from typing import Final
 
 from objstore import machine
 from objstore.model.instant import Instant
-from objstore.storage.layout import TRASH_NAME, files_in
+from objstore.storage.layout import TRASH_NAME, files_in, remove_folder
 from objstore.storage.origins import Origins
 from objstore.storage.system import System
 
@@ -32,6 +32,8 @@ _HOUR_MS: Final = 3_600_000
 _NS_PER_MS: Final = 1_000_000
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _TAKEN: Final = (errno.EEXIST, errno.ENOTEMPTY)
+_OPEN: Final = (errno.EACCES, errno.EBUSY)
+"""How SMB refuses to rename or remove a folder in which a file is open. The next purge tries again."""
 _MOVE_ATTEMPTS: Final = 3
 _FREED_FILES_MAX: Final = 20_000
 """The most files that one write removes. The limit matters if they free nothing, as links to live shards do."""
@@ -159,7 +161,7 @@ class Trash:
                     continue
                 if error.errno in _FULL:  # Even a new name needs space, so the files must go now.
                     self.free(lambda: False)
-                elif error.errno not in {errno.ENOENT, errno.EXDEV}:
+                elif error.errno not in {errno.ENOENT, errno.EXDEV, *_OPEN}:
                     raise
             return
 
@@ -191,15 +193,20 @@ class Trash:
         for path, status in files_in(folder):
             yield self._remove(path, status)
         try:
-            folder.rmdir()
+            remove_folder(folder)
         except OSError as error:
-            if error.errno not in {errno.ENOENT, *_TAKEN}:
+            if error.errno not in {errno.ENOENT, *_TAKEN, *_OPEN}:
                 raise
 
     def _remove(self, path: Path, status: os.stat_result) -> int | None:
         try:
             self._system.unlink(path)
-        except FileNotFoundError:
+        except OSError as error:
+            if error.errno not in {
+                errno.ENOENT,
+                errno.EBUSY,
+            }:  # A file server can refuse while it is open.
+                raise
             return None
         self._on_removed(path.name)
         size_bytes = status.st_size if status.st_nlink == 1 else self.origins.release(path.name)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from objstore.model.system_entries import is_system_entry
 from objstore.storage.publish import sync_directory
 
 __all__ = ["discard", "finish_discarding"]
@@ -44,5 +45,5 @@ def finish_discarding(directories: Sequence[Path]) -> None:
 
 def _entries(directory: Path) -> list[Path]:
     with suppress(OSError):
-        return [path for path in directory.iterdir() if path.name != "lost+found"]
+        return [path for path in directory.iterdir() if not is_system_entry(path.name)]
     return []

@@ -15,7 +15,7 @@ import msgspec
 
 from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio import xlmeta
-from objstore.importer.minio.files import load, read_small, walk
+from objstore.importer.minio.files import in_system_entry, load, read_small, walk
 from objstore.importer.records import ItemError
 from objstore.model.startup import StartupError
 
@@ -155,6 +155,8 @@ def _inferred_format(path: Path) -> Format | None:
         return None
     for name, _ in islice(walk([root], b""), _SAMPLED_FILES):
         top, rest = name.partition(b"/")[::2]
+        if in_system_entry(top):
+            continue
         if os.path.lexists(root + top + b"/" + MINIO_NAME.encode()) or rest == b"xl.meta":
             return None  # It is the parent of a drive, or a bucket.
         if rest.endswith(b"/xl.meta"):

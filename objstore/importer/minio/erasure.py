@@ -21,7 +21,7 @@ import msgspec
 
 from objstore.importer.minio import xlmeta
 from objstore.importer.minio.drives import Drive
-from objstore.importer.minio.files import ABSENT, File, Found, load, walk
+from objstore.importer.minio.files import ABSENT, File, Found, in_system_entry, load, walk
 from objstore.importer.minio.layout import (
     INTERNAL,
     Finding,
@@ -37,6 +37,7 @@ from objstore.model.objects import Scheme
 __all__ = ["ErasureSet"]
 
 _INLINE, _FREE, _PURGE = (INTERNAL + one for one in ("inline-data", "free-version", "purgestatus"))
+_APPLE_DOUBLE: Final = b"\0\5\x16\7"
 _FOLDER: Final = b"__XLDIR__"
 _PART_FILE: Final = re.compile(rb"(.+)/(?:[0-9a-f-]{36}|legacy)/part\.[0-9]+", re.DOTALL)
 _WRITE: Final = attrgetter("mtime_ns", "data_dir", "k", "stored_sizes")
@@ -97,8 +98,9 @@ class ErasureSet:
         for path, found in walk(roots, prefix, max(self._spare, 0)):
             folder, _, name = path.rpartition(b"/")
             if isinstance(found, OSError):
-                yield Finding(path, f"the directory cannot be read ({found.strerror})")
-            elif folder and name == b"xl.meta":
+                reason = f"the directory cannot be read ({found.strerror})"
+                yield Finding(path, reason, is_failure=not in_system_entry(path))
+            elif folder and name == b"xl.meta" and not _is_sidecar(roots, path):
                 yield folder.removesuffix(_FOLDER) + b"/" if folder.endswith(_FOLDER) else folder
             elif folder and name == b"xl.json":
                 yield Finding(folder, xlmeta.LEGACY)
@@ -108,7 +110,7 @@ class ErasureSet:
                     yield (last_orphan := part[1])
             elif found is Found.LINK:
                 yield Finding(path, "it is a symbolic link; put its target in its place")
-            elif found is Found.FILE and name != b"xl.meta.bkp":
+            elif found is Found.FILE and name != b"xl.meta.bkp" and not in_system_entry(path):
                 reason = "skipped: it is an ordinary file, which MinIO did not serve"
                 yield Finding(path, reason, is_failure=False)
 
@@ -226,6 +228,15 @@ def _ranked(copies: list[_Copy], state: Callable[[xlmeta.Entry[str]], object]) -
     for copy, own in zip(copies, states, strict=True):
         groups.setdefault(states.index(own), []).append(copy)
     return sorted(groups.values(), key=lambda group: (-len(group), -group[0].entry.mtime_ns))
+
+
+def _is_sidecar(roots: list[bytes], path: bytes) -> bool:
+    """Netatalk describes each file in one of the same name. An object can have that key too."""
+    if path.endswith(b"/.AppleDouble/xl.meta"):
+        for root in roots:
+            with suppress(OSError):
+                return File(root + path)[:4] == _APPLE_DOUBLE
+    return False
 
 
 def _denies(drive: Drive, folder: bytes) -> bool:

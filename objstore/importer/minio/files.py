@@ -10,8 +10,9 @@ from typing import Final
 
 from objstore import machine
 from objstore.model.limits import MIB
+from objstore.model.system_entries import is_system_entry
 
-__all__ = ["ABSENT", "File", "Found", "load", "read_small", "walk"]
+__all__ = ["ABSENT", "File", "Found", "in_system_entry", "load", "read_small", "walk"]
 
 ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 _HEAD_BYTES: Final = 16 * 1024
@@ -79,6 +80,11 @@ def walk(
             stack.append(_entries(roots, found[0], failures_max))
         else:
             yield found
+
+
+def in_system_entry(path: bytes) -> bool:
+    """Return whether a path is, or lies in, an entry that a NAS or a file manager may have created."""
+    return any(map(is_system_entry, os.fsdecode(path).split("/")))
 
 
 def _classified(folder: bytes, entry: os.DirEntry[bytes]) -> tuple[bytes, Found]:

@@ -12,6 +12,7 @@ from objstore.config.minio.volumes import expand
 from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio.drives import Topology, identify
 from objstore.importer.minio.erasure import ErasureSet
+from objstore.importer.minio.files import in_system_entry
 from objstore.importer.minio.layout import Finding, Layout, Record
 from objstore.importer.minio.objects import StoredObject
 from objstore.importer.minio.plain import PlainFiles
@@ -138,7 +139,8 @@ class Installation:
         for layout in self._layouts:
             for key in layout.keys(MINIO_NAME, prefix.encode()):
                 if isinstance(key, bytes):
-                    yield key.decode(errors="surrogateescape")
+                    if not in_system_entry(key):
+                        yield key.decode(errors="surrogateescape")
                 elif key.is_failure:
                     raise ItemError(f"{MINIO_NAME}/{display_text(key.key)}: {key.reason}")
 

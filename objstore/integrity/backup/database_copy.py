@@ -34,7 +34,7 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
-from objstore.sqlite.file import PAGE_BYTES, open_reader
+from objstore.sqlite.file import PAGE_BYTES, open_private, open_reader
 
 __all__ = ["Replica", "copy_databases", "is_one_moment"]
 
@@ -182,7 +182,7 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
 def _copy(source: apsw.Connection, path: Path) -> None:
     """Copy a database and end its read transaction. The server's WAL grows until then, so all other work comes later."""
     os.close(machine.open_file(path, os.O_CREAT | os.O_EXCL, stat.S_IRUSR | stat.S_IWUSR))
-    with closing(apsw.Connection(str(path))) as target:
+    with closing(open_private(path)) as target:
         try:
             has_holes, scanned_bytes = source.pragma("freelist_count") > _PAGES, 0
             target.pragma("locking_mode", "EXCLUSIVE")  # It then needs no shared memory map.
@@ -207,9 +207,7 @@ def _release_zeros(path: Path, start: int) -> int:
     The server deallocates free pages, so a copy that wrote them all could need far more space than the store.
     """
     zeros = bytes(PAGE_BYTES)
-    with path.open(
-        "r+b"
-    ) as file:  # Closing it drops SQLite's locks, but no other process uses the copy.
+    with path.open("r+b") as file:
         file.seek(start)
         for is_zero, pages in groupby(iter(partial(file.read, PAGE_BYTES), b""), zeros.__eq__):
             size_bytes = sum(map(len, pages))

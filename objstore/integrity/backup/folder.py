@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import apsw
 from msgspec.structs import replace
 
 from objstore import machine
@@ -28,12 +29,14 @@ from objstore.integrity.backup.packs import PACKS_NAME
 from objstore.integrity.backup.retention import surplus_backups
 from objstore.integrity.backup.shards import is_full
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
+from objstore.model.system_entries import is_system_entry
 from objstore.storage.layout import is_own_name
 from objstore.storage.publish import sync_directory
 from objstore.storage.trash_lock import lock_folder
+from objstore.storage.volume_probe import check_locks
 
 __all__ = [
     "KEY_LOST",
@@ -129,6 +132,15 @@ def backup_errors(to: Path) -> Iterator[None]:
                 f"not enough free space for the backup in {to}",
                 next_step="free some space there, or choose a folder on another disk; the partial backup is deleted",
             ) from error
+        if isinstance(error, apsw.BusyError):
+            _require_locks(to)
+        raise StartupError(f"the backup cannot be created: {error}") from error
+
+
+def _require_locks(to: Path) -> None:
+    try:
+        check_locks(to, to)
+    except DriveUnavailable as error:
         raise StartupError(f"the backup cannot be created: {error}") from error
 
 
@@ -167,9 +179,9 @@ def _is_leftover(path: Path) -> bool:
     """Check the content too, because other programs use the same suffix."""
 
     def is_own(entry: Path) -> bool:
-        if not entry.name.isdigit():
-            return is_own_name(entry.name) or entry.name == MANIFEST_COPY
-        names = {inner.name for inner in entry.iterdir()}
+        if not (name := entry.name).isdigit():
+            return is_own_name(name) or name == MANIFEST_COPY or is_system_entry(name)
+        names = {inner.name for inner in entry.iterdir() if not is_system_entry(inner.name)}
         return names <= {PACKS_NAME, "origins"} or any(map(is_own_name, names))
 
     with suppress(OSError):

@@ -14,9 +14,11 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
+from objstore.model.system_entries import is_system_entry
 from objstore.storage.format import ShardId, directory_name, parse_name
 from objstore.storage.layout import SHARDS_NAME, shard_path
 
@@ -27,7 +29,8 @@ _ORIGINS_NAME: Final = "origins"
 
 def saved_shards(drive: Path) -> Iterator[ShardId]:
     """Yield the shards in the backup of a drive, except those in folders that cannot be read."""
-    for folder, _, names in os.walk(drive / SHARDS_NAME, followlinks=True):
+    for folder, inner, names in os.walk(drive / SHARDS_NAME, followlinks=True):
+        inner[:] = filterfalse(is_system_entry, inner)
         for shard_id in filter(None, map(parse_name, names)):
             if shard_path(drive, shard_id).parent == Path(folder):
                 yield shard_id

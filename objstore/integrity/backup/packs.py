@@ -21,12 +21,12 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import apsw
 import xxhash
 
 from objstore import machine
 from objstore.integrity.backup.file_errors import writing
 from objstore.model.limits import MIB
+from objstore.sqlite.file import open_private
 
 __all__ = ["MAP_NAME", "PACKS_NAME", "Chunk", "read_chunks", "save_chunks"]
 
@@ -125,7 +125,7 @@ class _PackWriter:
 
     def __init__(self, folder: Path, base: Path | None, index: Path) -> None:
         self._folder = folder
-        self._index = apsw.Connection(str(index))
+        self._index = open_private(index)
         self._reader = _PackReader(self._folder_of)
         self._base = base or folder
         self._used_bytes: Counter[int] = Counter()

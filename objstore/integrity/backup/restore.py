@@ -62,6 +62,7 @@ from objstore.storage.layout import (
     shard_path,
 )
 from objstore.storage.store_mark import StoreMark, write_mark
+from objstore.storage.volume_probe import check_locks
 
 __all__ = ["Restored", "restore_backup"]
 
@@ -98,6 +99,7 @@ def restore_backup(
     try:
         for directory in directories:
             directory.mkdir(mode=0o750, exist_ok=True)
+            check_locks(directory, directory)
         faults = _unpack_catalogs(folder, manifest, places)
         for _ in _fill(folder, manifest, places, damaged):
             shards += 1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +15,6 @@ from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
-from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.open_shards import verify_file
 
 __all__ = ["surplus_backups"]
@@ -61,7 +59,7 @@ def _is_intact(folder: Path, manifest: BackupManifest, *, is_thorough: bool) -> 
     shards, faults = 0, list[str]()
     try:
         for drive in drives.values():
-            shards += sum(len(names) for _, _, names in os.walk(drive / SHARDS_NAME))
+            shards += sum(1 for _ in saved_shards(drive))
             for shard_id in saved_shards(drive) if is_thorough else ():
                 verify_file(saved_path(drive, shard_id), shard_id)
             if PACKS_NAME in {path.name for path in drive.iterdir()} and is_thorough:

@@ -10,7 +10,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import read_capacities
 from objstore.drives import capacity
 from objstore.drives.directories import DataDirectory
-from objstore.drives.mounts import read_mounts
+from objstore.machine.mounts import read_mounts
 from objstore.storage.drive import DriveUsage
 
 MOUNT_TABLE = """\

@@ -22,6 +22,8 @@ class Mount(NamedTuple):
     """The directory that is mounted, as a path within its own filesystem: `/`, except for bind mounts and subvolumes."""
     device: str = ""
     """The device number as `major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
+    origin: str = ""
+    """What was mounted, such as a block device, a share or a ZFS dataset."""
 
 
 def read_mounts(table: Path = MOUNTS) -> dict[Path, Mount]:
@@ -43,4 +45,5 @@ def _parse(line: str) -> Mount:
     before, _, after = line.partition(" - ")
     _, _, device, source, point, *_ = before.split(" ")
     point = _ESCAPED.sub(lambda found: chr(int(found[1], 8)), point)
-    return Mount(Path(point), after.split(" ")[0], source, device)
+    kind, _, rest = after.partition(" ")
+    return Mount(Path(point), kind, source, device, rest.partition(" ")[0])
