@@ -282,11 +282,10 @@ class DataDirectories:
         try:
             self.format(data_dir)
         except DriveUnavailable as error:
-            cause = f"{data_dir.directory} cannot be used: {error}"
-            if MANDATORY_LOCKS in cause:  # It names the next step.
-                raise StartupError(cause) from error
+            if MANDATORY_LOCKS in str(error):  # It names the next step.
+                raise StartupError(f"{data_dir.directory}: {MANDATORY_LOCKS}") from error
             raise StartupError(
-                cause,
+                f"{data_dir.directory} cannot be used: {error}",
                 next_step=f"use an empty directory that user {user_name(machine.user_id())} can write to, on a filesystem "
                 "with fsync, file locks and free space (see its quota, or minfreespace of mergerfs)",
             ) from error

@@ -158,7 +158,7 @@ def _is_beside_minio(directory: Path) -> bool:
 
 
 def _remove_empty(folder: Path) -> None:
-    """Remove the directory of a deleted bucket, so that the next start does not create it again. Its only files may be sidecars."""
+    """Remove the directory of a deleted bucket, so that the next start does not create it again. Removes no user's file."""
     with suppress(OSError):
         for path in folder.iterdir():
             if path.is_dir() and not (path.is_symlink() or is_system_entry(path.name)):

@@ -1,9 +1,9 @@
 """The WAL index of a database in `/dev/shm`, for filesystems on which SQLite cannot map it beside the database.
 
-Some filesystems have no shared memory maps. On a full copy-on-write filesystem, a write to one kills the process with SIGBUS. In a
-shared folder of a virtual machine, neither the maps nor the locks that guard them are reliable.
+Some filesystems have no shared memory maps. On a full copy-on-write filesystem, a write to one kills the process with SIGBUS. In
+a shared folder of a virtual machine, neither the maps nor the locks that guard them are reliable.
 
-The index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, provided that all
+The index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, if all
 processes use the same one. They verify that by their locks. One that has another `/dev/shm` gets the index from `index_socket`.
 
 SQLite has no setting for the place. But it appends `-shm` to the path of a process's first connection to a file, and shares that

@@ -1,7 +1,11 @@
-"""Small filesystems of several kinds on image files, with the options that home servers use. They need root."""
+"""Small filesystems of several kinds on image files, with the options that home servers use. They need root.
+
+Other filesystems are imitated: `imitated` changes the system calls of a program.
+"""
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -9,7 +13,59 @@ from pathlib import Path
 
 from tests.needs import program, require
 
-__all__ = ["mounted"]
+__all__ = ["add_system_entries", "imitated", "mounted"]
+
+_IMITATION = """
+import errno, fcntl, os, pathlib
+from objstore.machine import mounts
+
+def is_inside(fd):
+    return os.readlink(f"/proc/self/fd/{fd}").startswith(TOP)
+
+def replace(module, name, inside):
+    real = getattr(module, name)
+    setattr(module, name, lambda fd, *rest: inside(real, fd, *rest) if is_inside(fd) else real(fd, *rest))
+
+def mount(point, kind, origin):
+    read, entry = mounts.read_mounts, mounts.Mount(pathlib.Path(point), kind, "/", "0:99", origin)
+    mounts.read_mounts = lambda *table: read(*table) | {entry.point: entry}
+
+def no_upgrade(real, fd, how, *rest):
+    if how & fcntl.LOCK_EX:
+        raise OSError(errno.EACCES, "Permission denied")
+    real(fd, how, *rest)
+"""
+_IMITATED = {
+    "no exclusion": "replace(fcntl, 'flock', lambda *_: None)",
+    "fakeowner": "replace(fcntl, 'flock', lambda *_: None); mount(TOP, 'fakeowner', '/run/host_mark/Users')",
+    "smb": "replace(fcntl, 'lockf', no_upgrade)",
+    "zfs": "replace(os, 'posix_fallocate', lambda _, fd, at, size: os.ftruncate(fd, max(at + size, os.fstat(fd).st_size)))",
+}
+
+
+def imitated(kind: str, top: Path) -> dict[str, str]:
+    """Create a directory, and return the variables with which a new interpreter and its children see another filesystem there."""
+    top.mkdir(exist_ok=True)
+    (code := top.with_name(f"{top.name}-imitation")).mkdir(exist_ok=True)
+    text = f"TOP = {str(top.resolve())!r}{_IMITATION}{_IMITATED[kind]}"
+    (code / "sitecustomize.py").write_text(text)
+    return {"PYTHONPATH": str(code), "PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def add_system_entries(top: Path) -> None:
+    """Do to a tree what a NAS and the file managers of its clients do."""
+    for folder, _, names in list(os.walk(top)):
+        if "@eaDir" not in folder and "#recycle" not in folder:
+            Path(folder, "@eaDir").mkdir(exist_ok=True)
+            described = [name for name in names if not name.startswith(".")]
+            sidecars = (
+                f for name in described for f in (f"._{name}", f"@eaDir/{name}@SynoEAStream")
+            )
+            for name in (".DS_Store", "Thumbs.db", ".nfs0000000000a1b2c3", *sidecars):
+                Path(folder, name).write_bytes(b"\0\5\x16\7")
+    for name in ("#recycle", "$RECYCLE.BIN", ".Trash-1000", ".zfs", "@Recently-Snapshot"):
+        (top / name).mkdir(exist_ok=True)
+        (top / name / "file").write_text("deleted earlier")
 
 
 @contextmanager

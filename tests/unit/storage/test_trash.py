@@ -131,9 +131,20 @@ def test_a_file_is_not_added_without_space_for_a_folder(box):
         box.trash.add(box.root / "missing", Instant(0))
 
 
+def test_sidecars_go_with_an_expired_folder(box):
+    box.delete("a", 0)
+    folder = box.root / f"trash/dated/{HOUR - 1}"
+    (folder / "@eaDir").mkdir()
+    for name in (".DS_Store", "._a", "@eaDir/a@SynoEAStream"):
+        (folder / name).write_text("about a")
+    box.purge(HOUR, 2 * HOUR)
+    assert box.purged == ["a"]
+    assert not folder.exists()
+
+
 def test_foreign_folders_stay(box):
     box.delete("a", 0)
-    foreign = [box.root / "trash/dated" / name for name in ("@eaDir", "²", f"{HOUR - 1}/@eaDir")]
+    foreign = [box.root / "trash/dated" / name for name in ("@eaDir", "²", f"{HOUR - 1}/other")]
     for folder in foreign:
         folder.mkdir()
     box.purge(HOUR, 2 * HOUR)
