@@ -8,10 +8,18 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from objstore.machine.locks import lock_file, lock_range, unlock_ranges
 from objstore.machine.mounts import Mount, mount_of, read_mounts
 from objstore.machine.platforms import C_LIBRARY, is_linux
 
-__all__ = ["is_copy_on_write", "is_zfs", "reports_errors_at_sync", "shared_folder_type", "zfs_pool"]
+__all__ = [
+    "is_copy_on_write",
+    "is_zfs",
+    "locks_exclude",
+    "reports_errors_at_sync",
+    "shared_folder_type",
+    "zfs_pool",
+]
 
 _COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
 """The `statfs(2)` types of btrfs, bcachefs and NILFS."""
@@ -63,6 +71,25 @@ def shared_folder_type(directory: Path) -> str:
 def reports_errors_at_sync(directory: Path) -> bool:
     """Return whether the filesystem can accept a write, and find out only at the sync that its server has no space for it."""
     return _kind_and_inodes(directory)[0] in _WRITE_BEHIND
+
+
+def locks_exclude(first: int, second: int) -> bool:
+    """Lock a file as SQLite and a drive do. Return whether that keeps a second descriptor from locking it. Raises `OSError`.
+
+    With the mandatory locks of SMB, a shared lock cannot be upgraded, and other descriptors may be unable to read.
+    """
+    if is_linux():
+        lock_range(first, is_shared=True)
+    lock_range(first)
+    unlock_ranges(first)
+    lock_file(first)
+    if is_linux():
+        os.read(second, 1)
+    try:
+        lock_file(second)
+    except BlockingIOError:
+        return True
+    return False
 
 
 def _type_of(mount: Mount) -> str:

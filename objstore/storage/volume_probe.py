@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from objstore import machine
-from objstore.machine.filesystems import shared_folder_type, zfs_pool
+from objstore.machine.filesystems import locks_exclude, shared_folder_type, zfs_pool
 from objstore.model.errors import DriveUnavailable
 from objstore.sqlite.wal_index import IN_MEMORY, WITHOUT_LOCKS
 from objstore.storage.layout import PROBE_NAME, TMP_NAME
@@ -76,26 +76,13 @@ def check_locks(directory: Path, folder: Path) -> bool:
         with suppress(OSError):
             first.write(b"\0")
         try:
-            return _excludes(first.fileno(), second.fileno())
+            return locks_exclude(first.fileno(), second.fileno())
         except (PermissionError, BlockingIOError) as error:
             raise DriveUnavailable(MANDATORY_LOCKS, drive=str(directory)) from error
         except OSError as error:
             if error.errno in {errno.ENOLCK, *machine.UNSUPPORTED}:
                 raise DriveUnavailable(NO_LOCKS, drive=str(directory)) from error
     return True
-
-
-def _excludes(first: int, second: int) -> bool:
-    """Lock a file as SQLite and a drive do. On SMB, a lock cannot be upgraded, and keeps other descriptors from reading."""
-    for operation in (fcntl.LOCK_SH, fcntl.LOCK_EX, fcntl.LOCK_UN):
-        fcntl.lockf(first, operation | (0 if operation == fcntl.LOCK_UN else fcntl.LOCK_NB))
-    fcntl.flock(first, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    os.read(second, 1)
-    try:
-        fcntl.flock(second, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    return False
 
 
 def _has_links(path: Path) -> bool:

@@ -235,7 +235,7 @@ def _is_sidecar(roots: list[bytes], path: bytes) -> bool:
     if path.endswith(b"/.AppleDouble/xl.meta"):
         for root in roots:
             with suppress(OSError):
-                return File(root + path)[:4] == _APPLE_DOUBLE
+                return File(root + path)[0:4] == _APPLE_DOUBLE
     return False
 
 

@@ -13,6 +13,7 @@ from objstore.importer.minio.installation import open_installation
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.model.startup import StartupError
+from tests.kit.machines.filesystems import add_system_entries
 from tests.kit.minio_files import ConstructedSet, flip, write_file
 
 BODY = random.Random(1).randbytes(3001)
@@ -168,6 +169,14 @@ def test_an_unreadable_version_fails_alone_and_deleted_ones_are_left_out(four):
     assert list(state.versions) == ["null"]
     assert [uuid.UUID(one.version_id).int for one in state.findings] == [2, 1]
     assert all("start MinIO" in one.reason for one in state.findings)
+
+
+def test_system_entries_are_ignored_but_objects_with_their_names_are_not(four):
+    four.put("bucket/a/.gitkeep", BODY)
+    for drive in four.drives:
+        add_system_entries(drive)
+        write_file(drive / "bucket/k/.AppleDouble/xl.meta", b"\0\5\x16\7")
+    assert contents(four.drives) == ({"k": [BODY], "a/.gitkeep": [BODY]}, {})
 
 
 def test_files_that_are_no_objects_are_named(four):
