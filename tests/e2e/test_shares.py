@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 import zlib
@@ -58,9 +59,19 @@ def test_locks_that_do_not_exclude(tmp_path, kind, notice):
             client.put_object(Bucket="files", Key="large", Body=BODY)
         code, said = command(environment, "serve", data, "--address", "127.0.0.1:0")
         assert (code, "in use by another process" in said) == (2, True), said
+        keys = {
+            "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
+            "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
+        }
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            address = {"OBJSTORE_ADDRESS": f"127.0.0.1:{unused.getsockname()[1]}"}
+            code, said = command(environment | keys | address, "user", "add", "app", "--data", data)
+        assert (code, "a server is using" in said) == (2, True), said
         code, said = command(environment, "backup", data, "--to", tmp_path / "backups")
         assert code == 0, said
         assert read(server, "large") == BODY
+        server.stop()
     assert not (data / "tmp/heartbeat").exists()
 
 

@@ -17,7 +17,7 @@ __all__ = ["add_system_entries", "imitated", "mounted"]
 
 _IMITATION = """
 import errno, fcntl, os, pathlib
-from objstore.machine import mounts
+from objstore.machine import filesystems, mounts
 
 def is_inside(fd):
     return os.readlink(f"/proc/self/fd/{fd}").startswith(TOP)
@@ -27,8 +27,8 @@ def replace(module, name, inside):
     setattr(module, name, lambda fd, *rest: inside(real, fd, *rest) if is_inside(fd) else real(fd, *rest))
 
 def mount(point, kind, origin):
-    read, entry = mounts.read_mounts, mounts.Mount(pathlib.Path(point), kind, "/", "0:99", origin)
-    mounts.read_mounts = lambda *table: read(*table) | {entry.point: entry}
+    entry = mounts.Mount(pathlib.Path(point), kind, "/", "0:99", origin)
+    filesystems.read_mounts = lambda: mounts.read_mounts() | {entry.point: entry}
 
 def no_upgrade(real, fd, how, *rest):
     if how & fcntl.LOCK_EX:

@@ -9,7 +9,13 @@ import pytest
 
 from objstore.drives.read_only import is_in_use
 from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
-from objstore.storage.layout import HEARTBEAT_NAME
+from objstore.storage.layout import HEARTBEAT_NAME, format_drive
+
+
+@pytest.fixture
+def formatted(tmp_path, identity):
+    format_drive(tmp_path, identity)
+    return tmp_path
 
 
 def test_a_running_process_keeps_others_out(formatted, set_timeouts):
