@@ -12,12 +12,13 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from secrets import token_hex
-from threading import Event, Lock, Thread
+from threading import Event, Lock
 from time import monotonic, sleep
 from typing import Final
 
 from objstore import timeouts
 from objstore.storage.layout import HEARTBEAT_NAME
+from objstore.tasks import supervised_thread
 
 __all__ = ["Heartbeat", "clear_heartbeat", "is_beating"]
 
@@ -63,7 +64,7 @@ class Heartbeat:
         self._stopped, self._writing = Event(), Lock()
         with self._path.open("xb") as file:
             file.write(self._content(0))
-        Thread(target=self._run, name="heartbeat", daemon=True).start()
+        supervised_thread(self._run, "heartbeat").start()
 
     def stop(self) -> None:
         """Remove the file, unless the drive hangs."""
