@@ -201,6 +201,9 @@ class DataDirectories:
                 self._format_or_fail(data_dir)
             else:
                 data_dir.cause = planned.cause
+        refused = [one for one in self.listed if MANDATORY_LOCKS in one.cause]
+        if refused and 2 * len(refused) >= len(self.listed):
+            raise StartupError(*(f"{one.directory}: {MANDATORY_LOCKS}" for one in refused))
 
     async def register(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
         """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
