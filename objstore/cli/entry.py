@@ -41,8 +41,13 @@ def _run() -> None:
     from objstore.server.process.terminal import outlast_reloads  # noqa: PLC0415 - see the module docstring
 
     outlast_reloads()
-    from objstore.cli.main import main as run  # noqa: PLC0415 - see the module docstring
-
+    try:
+        from objstore.cli.main import main as run  # noqa: PLC0415 - see the module docstring
+    except ModuleNotFoundError as error:
+        sys.exit(
+            f"objstore-node needs the package {error.name}, which is not installed in {sys.prefix}.\n"
+            "Next step: install objstore with its dependencies, here or in an environment of its own"
+        )
     run()
 
 

@@ -258,7 +258,7 @@ def _shard_sizes(directory: Path) -> Iterator[int]:
 
 
 def _added_bytes(directory: Path, entry: os.DirEntry[str], seen: set[int]) -> int:
-    status = entry.stat(follow_symlinks=False)
+    status = machine.entry_status(entry)
     size = machine.allocated_bytes(status)
     shard_id = parse_name(entry.name) if status.st_nlink > 1 else None
     if shard_id is None or shard_id.origin == shard_id:

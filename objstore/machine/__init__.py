@@ -126,6 +126,7 @@ from objstore.machine.sockets import (
 )
 from objstore.machine.space import (
     allocated_bytes,
+    entry_status,
     filesystem_status,
     forget_pages,
     give_back,
@@ -167,6 +168,7 @@ __all__ = [
     "descriptors_of",
     "detect_dead_peer",
     "duplicate_above",
+    "entry_status",
     "exit_descriptor",
     "filesystem_status",
     "forget_pages",

@@ -31,13 +31,8 @@ _SHARED_FOLDERS: Final = frozenset(
     (
         *("fakeowner", "selfowner", "grpcfuse", "osxfs"),  # Docker Desktop
         *("virtiofs", "9p", "sshfs", "drvfs"),  # also OrbStack, Lima, Colima, Podman and WSL
-        *(
-            "vboxsf",
-            "vmhgfs",
-            "vmhgfs-fuse",
-            "prl_fs",
-            "prl_fsd",
-        ),  # VirtualBox, VMware and Parallels
+        *("vboxsf", "vmhgfs", "vmhgfs-fuse"),  # VirtualBox and VMware
+        *("prl_fs", "prl_fsd"),  # Parallels
     )
 )
 """The types of a virtual machine's shared folders. `statfs(2)` reports many of them only as FUSE."""

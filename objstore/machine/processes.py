@@ -101,6 +101,8 @@ def kill_process(pid: int) -> None:
 
 def kill_group(leader: int) -> None:
     """Kill a process that was started with `own_group`, and its children. Windows kills only the process."""
+    if leader <= 0:  # That would mean the caller's own group.
+        raise ValueError(f"invalid process ID {leader}")
     # macOS refuses to signal a process that has already exited.
     with suppress(ProcessLookupError, PermissionError):
         if sys.platform == "win32":

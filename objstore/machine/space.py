@@ -19,6 +19,7 @@ __all__ = [
     "FALLOCATE",
     "FilesystemStatus",
     "allocated_bytes",
+    "entry_status",
     "filesystem_status",
     "forget_pages",
     "give_back",
@@ -59,6 +60,13 @@ def filesystem_status(place: Path | int) -> FilesystemStatus:
         free_files=status.f_favail,
         is_read_only=bool(status.f_flag & os.ST_RDONLY),
     )
+
+
+def entry_status(entry: os.DirEntry[str]) -> os.stat_result:
+    """Return the status of a directory entry. On Windows, the listing's own lacks the inode and the link count."""
+    if sys.platform == "win32":
+        return os.lstat(entry.path)
+    return entry.stat(follow_symlinks=False)
 
 
 def allocated_bytes(status: os.stat_result) -> int:

@@ -136,8 +136,11 @@ def despite_sharing(call: Callable[[], _T]) -> _T:
 
 
 def rename(source: Path, target: Path) -> None:
-    """A directory cannot replace another one, so that raises `FileExistsError`."""
-    despite_sharing(lambda: source.rename(target) if source.is_dir() else source.replace(target))
+    """A directory cannot replace another one (`FileExistsError`), nor move while a file in it is open (`PermissionError`)."""
+    if source.is_dir():
+        source.rename(target)
+    else:
+        despite_sharing(lambda: source.replace(target))
 
 
 def read_into(descriptor: int, buffer: memoryview, offset: int) -> int:

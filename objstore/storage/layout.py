@@ -37,6 +37,7 @@ from typing import Final
 import msgspec
 import xxhash
 
+from objstore import machine
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, is_bucket_name
@@ -136,7 +137,7 @@ def files_in(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
         for entry in entries:
             try:
                 if not (entry.is_dir() or is_system_entry(entry.name)):
-                    yield folder / entry.name, entry.stat(follow_symlinks=False)
+                    yield folder / entry.name, machine.entry_status(entry)
             except FileNotFoundError:
                 continue
 

@@ -33,7 +33,7 @@ _NS_PER_MS: Final = 1_000_000
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _TAKEN: Final = (errno.EEXIST, errno.ENOTEMPTY)
 _OPEN: Final = (errno.EACCES, errno.EBUSY)
-"""How SMB refuses to rename or remove a folder in which a file is open. The next purge tries again."""
+"""How SMB and Windows refuse to rename or remove a folder in which a file is open. The next purge tries again."""
 _MOVE_ATTEMPTS: Final = 3
 _FREED_FILES_MAX: Final = 20_000
 """The most files that one write removes. The limit matters if they free nothing, as links to live shards do."""
@@ -202,10 +202,8 @@ class Trash:
         try:
             self._system.unlink(path)
         except OSError as error:
-            if error.errno not in {
-                errno.ENOENT,
-                errno.EBUSY,
-            }:  # A file server can refuse while it is open.
+            # A file server can refuse while the file is open.
+            if error.errno not in {errno.ENOENT, errno.EBUSY}:
                 raise
             return None
         self._on_removed(path.name)
