@@ -14,19 +14,23 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
+from importlib.util import find_spec
 from threading import Lock
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 __all__ = [
+    "HAS_ZSTD",
     "MAIN_PROCESS_MODULES",
     "REQUEST_MODULES",
     "aead",
     "aio_pika",
     "aiohttp",
     "aiokafka",
+    "anycrc",
     "argon2",
     "awscrt_checksums",
+    "cramjam",
     "crypto_errors",
     "hashes",
     "hkdf",
@@ -42,8 +46,11 @@ __all__ = [
 ]
 
 _ZSTD: Final = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+HAS_ZSTD: Final = bool(find_spec(_ZSTD.partition(".")[0]) and find_spec(_ZSTD))
+"""Otherwise cramjam takes its place. The backport is only in the extra `speed`, because urllib3 and aiohttp would offer its coding."""
 
 REQUEST_MODULES: Final = (
+    "anycrc",
     "awscrt.checksums",
     "cryptography.exceptions",
     "cryptography.hazmat.primitives.ciphers.aead",
@@ -51,7 +58,7 @@ REQUEST_MODULES: Final = (
     "cryptography.hazmat.primitives.kdf.argon2",
     "cryptography.hazmat.primitives.kdf.hkdf",
     "jwt",
-    _ZSTD,
+    _ZSTD if HAS_ZSTD else "cramjam",
     "objstore.api.minio.app",
     "objstore.encryption.transit",
     "objstore.iceberg.app",
@@ -120,6 +127,8 @@ if TYPE_CHECKING:
     import aio_pika
     import aiohttp
     import aiokafka
+    import anycrc
+    import cramjam
     import jwt
     import nats.aio.client
     import nats.aio.msg
@@ -144,8 +153,10 @@ else:
     aio_pika = _LazyModule("aio_pika")
     aiohttp = _LazyModule("aiohttp")
     aiokafka = _LazyModule("aiokafka")
+    anycrc = _LazyModule("anycrc")
     argon2 = _LazyModule("cryptography.hazmat.primitives.kdf.argon2")
     awscrt_checksums = _LazyModule("awscrt.checksums")
+    cramjam = _LazyModule("cramjam")
     crypto_errors = _LazyModule("cryptography.exceptions")
     hashes = _LazyModule("cryptography.hazmat.primitives.hashes")
     hkdf = _LazyModule("cryptography.hazmat.primitives.kdf.hkdf")

@@ -190,9 +190,8 @@ hidden_flag(import_, "--concurrency", "--parallel")
 
 
 def _run(options: ImportOptions, display: _Display) -> None:
-    import uvloop  # noqa: PLC0415 - `--help` needs neither import
-
-    from objstore.importer.run import run_import  # noqa: PLC0415 - see above
+    from objstore.importer.run import run_import  # noqa: PLC0415 - `--help` needs neither import
+    from objstore.server.process.event_loop import new_event_loop  # noqa: PLC0415 - see above
 
     async def read_level() -> object:
         async with (
@@ -210,7 +209,8 @@ def _run(options: ImportOptions, display: _Display) -> None:
                 await run_import(options, display.report, SystemClock(), display.tick)
 
     keep_freed_memory()
-    uvloop.run(main())
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+        runner.run(main())
 
 
 def _options(sources: tuple[str, ...], to: str, given: dict[str, Any]) -> ImportOptions:

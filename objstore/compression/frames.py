@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 import xxhash
 
-from objstore.lazy_imports import zstd
+from objstore.lazy_imports import HAS_ZSTD, cramjam, zstd
 from objstore.model.digests import Buffer
 from objstore.model.errors import UnreadableData
 from objstore.model.limits import GIB, KIB, MIB
@@ -35,6 +35,7 @@ FRAME_BYTES: Final = 256 * KIB
 _FRAME_BYTES_ALLOWED: Final = range(64 * KIB, MIB + 1)
 _WINDOW_LOG_MAX: Final = 20
 _ZSTD: Final = 1
+_LEVEL: Final = 2
 _CHECKSUM_BYTES: Final = 8
 _ENTRY_BYTES: Final = 4
 _RECORD_BYTES: Final = 64
@@ -51,11 +52,13 @@ _THREAD: Final = threading.local()
 
 def _compress(data: Buffer) -> bytes:
     """Each thread keeps a compressor, because creating one costs more than a probe."""
+    if not HAS_ZSTD:
+        return bytes(cramjam.zstd.compress(bytes(data), level=_LEVEL))
     try:
         compressor = _THREAD.compressor
     except AttributeError:
         names = zstd.CompressionParameter  # Long matches decode faster, at about the same size.
-        options: dict[int, int] = {names.compression_level: 2, names.min_match: 7}
+        options: dict[int, int] = {names.compression_level: _LEVEL, names.min_match: 7}
         compressor = _THREAD.compressor = zstd.ZstdCompressor(options=options)
     return bytes(compressor.compress(data, compressor.FLUSH_FRAME))
 
@@ -165,7 +168,7 @@ class FrameRange:
         original = (
             frame[:wanted]
             if self.lengths[number] == size
-            else memoryview(_decompress(frame, wanted))
+            else memoryview(_decompress(frame, size, wanted))
         )
         if len(original) != wanted:
             raise UnreadableData("a compressed frame is too short")
@@ -180,15 +183,26 @@ class FrameRange:
         return b"".join(found)
 
 
-def _decompress(stored: memoryview, wanted: int) -> bytes:
-    """Decode only the first bytes of a frame. Its header cannot raise the memory limit."""
+def _decompress(stored: memoryview, size: int, wanted: int) -> bytes:
+    """Decode only the first bytes of a frame of `size` original bytes. Its header cannot raise the memory limit."""
     frame = stored[:-_CHECKSUM_BYTES]
     if xxhash.xxh3_64_digest(frame) != stored[-_CHECKSUM_BYTES:]:
         raise UnreadableData("a compressed frame does not match its checksum")
+    if not HAS_ZSTD:
+        return _decompress_with_cramjam(frame, size)[:wanted]
     limits: dict[int, int] = {zstd.DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
     try:
         return zstd.ZstdDecompressor(options=limits).decompress(frame, wanted)
     except zstd.ZstdError as error:
+        raise UnreadableData("a compressed frame is invalid", cause=str(error)) from None
+
+
+def _decompress_with_cramjam(frame: memoryview, size: int) -> bytes:
+    """Decode a whole frame, because cramjam cannot stop early. A frame that is longer than `size` is invalid."""
+    original = bytearray(size)
+    try:
+        return bytes(original[: cramjam.zstd.decompress_into(bytes(frame), original)])
+    except cramjam.DecompressionError as error:
         raise UnreadableData("a compressed frame is invalid", cause=str(error)) from None
 
 

@@ -52,13 +52,27 @@ def new_salt() -> bytes:
     return os.urandom(_SALT_BYTES)
 
 
+class _CopyingCipher:
+    """The methods that cryptography has since version 47, for earlier versions."""
+
+    def __init__(self, cipher: aead.AESGCM) -> None:
+        self._cipher = cipher
+
+    def encrypt_into(self, nonce: bytes, data: Buffer, context: None, target: memoryview) -> None:
+        target[:] = self._cipher.encrypt(nonce, data, context)
+
+    def decrypt_into(self, nonce: bytes, data: Buffer, context: None, target: memoryview) -> None:
+        target[:] = self._cipher.decrypt(nonce, data, context)
+
+
 class ChunkCipher:
     """Encrypts and decrypts the chunks of one part, or of an object that has no parts."""
 
     __slots__ = ("_aead", "_part")
 
     def __init__(self, subkey: bytes, part: int) -> None:
-        self._aead = aead.AESGCM(subkey)
+        cipher = aead.AESGCM(subkey)
+        self._aead = cipher if hasattr(cipher, "encrypt_into") else _CopyingCipher(cipher)
         self._part = part
 
     def encrypt(self, index: int, chunk: Buffer, target: memoryview, *, is_final: bool) -> None:

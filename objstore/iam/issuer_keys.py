@@ -48,6 +48,8 @@ _OUTAGE_MS_MAX: Final = 24 * 3600 * MS_PER_SECOND
 """How long keys stay valid after the last successful fetch."""
 _RETRY_MS: Final = 10 * MS_PER_SECOND
 _URL_CHARACTERS_MAX: Final = 255
+_RSA_BITS_MIN: Final = 2048
+"""RFC 7518, section 3.3."""
 _ALGORITHMS: Final = {
     ("RSA", None): ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     ("EC", "P-256"): ("ES256",),
@@ -196,7 +198,9 @@ def _usable(key_set: bytes) -> Iterator[_Key]:
                 usage.key_ops or ["verify"]
             )
             if algorithms and is_for_signatures and "d" not in jwk:
-                yield _Key(usage.kid, algorithms, jwt.PyJWK(jwk, algorithms[0]).key)
+                key = jwt.PyJWK(jwk, algorithms[0]).key
+                if usage.kty != "RSA" or key.key_size >= _RSA_BITS_MIN:
+                    yield _Key(usage.kid, algorithms, key)
         except (ValueError, TypeError, jwt.PyJWTError):
             continue
 
@@ -206,7 +210,7 @@ def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
     if now - cache.published.fetched_at >= _OUTAGE_MS_MAX:
         return False
     key_id = jwt.get_unverified_header(token).get("kid")
-    verifier = jwt.PyJWS(options={"verify_signature": True, "enforce_minimum_key_length": True})
+    verifier = jwt.PyJWS()
     for key in cache.keys:
         if key_id in {None, key.key_id}:
             try:

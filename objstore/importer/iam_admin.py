@@ -12,6 +12,7 @@ import msgspec
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.iam.errors import ValidationError
 from objstore.importer.context import Context
+from objstore.model.errors import NotImplementedByStore
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 
@@ -144,7 +145,10 @@ class AdminClient:
             raise OutboundError(cause, retryable=False, status=200) from error
 
     async def _derive(self, salt: bytes | None) -> BodyKey:
-        return await asyncio.to_thread(derive_key, self._client.endpoint.secret_key, salt)
+        try:
+            return await asyncio.to_thread(derive_key, self._client.endpoint.secret_key, salt)
+        except NotImplementedByStore as error:
+            raise OutboundError(error.message, retryable=False) from error
 
     async def _call(
         self, method: str, route: str, query: dict[str, str], body: bytes = b""

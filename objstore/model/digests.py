@@ -14,14 +14,14 @@ import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 import xxhash
 from zlib_ng import zlib_ng
 
-from objstore.lazy_imports import awscrt_checksums
 from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
+from objstore.model.crcs import CrcFunction, combine, crc32c, crc64nvme
 from objstore.model.errors import InvariantError, check
 
 __all__ = [
@@ -103,22 +103,12 @@ _NEW_HASH: Final[Mapping[ChecksumAlgorithm, Callable[[], _Hash]]] = MappingProxy
 )
 
 
-_CrcFunction: TypeAlias = Callable[[Any, int], int]
-
-# zlib-ng's CRC-32 uses carry-less multiplication. On most x86 CPUs it is ten times as fast as that of zlib or awscrt.
-_CRC: Final[Mapping[ChecksumAlgorithm, _CrcFunction]] = MappingProxyType(
+# zlib-ng's CRC-32 uses carry-less multiplication. On most x86 CPUs it is ten times as fast as that of zlib.
+_CRC: Final[Mapping[ChecksumAlgorithm, CrcFunction]] = MappingProxyType(
     {
         ChecksumAlgorithm.CRC32: zlib_ng.crc32,
-        ChecksumAlgorithm.CRC32C: lambda data, crc: awscrt_checksums.crc32c(data, crc),  # noqa: PLW0108 - a lazy import
-        ChecksumAlgorithm.CRC64NVME: lambda data, crc: awscrt_checksums.crc64nvme(data, crc),  # noqa: PLW0108 - a lazy import
-    }
-)
-
-_COMBINE: Final[Mapping[ChecksumAlgorithm, Callable[[int, int, int], int]]] = MappingProxyType(
-    {
-        ChecksumAlgorithm.CRC32: lambda *crcs: awscrt_checksums.combine_crc32(*crcs),  # noqa: PLW0108 - a lazy import
-        ChecksumAlgorithm.CRC32C: lambda *crcs: awscrt_checksums.combine_crc32c(*crcs),  # noqa: PLW0108 - a lazy import
-        ChecksumAlgorithm.CRC64NVME: lambda *crcs: awscrt_checksums.combine_crc64nvme(*crcs),  # noqa: PLW0108 - a lazy import
+        ChecksumAlgorithm.CRC32C: crc32c,
+        ChecksumAlgorithm.CRC64NVME: crc64nvme,
     }
 )
 
@@ -128,7 +118,7 @@ class _RunningCrc:
 
     __slots__ = ("_digest_bytes", "_function", "_value")
 
-    def __init__(self, function: _CrcFunction, digest_bytes: int) -> None:
+    def __init__(self, function: CrcFunction, digest_bytes: int) -> None:
         self._function = function
         self._digest_bytes = digest_bytes
         self._value = 0
@@ -233,13 +223,12 @@ def combine_full(algorithm: ChecksumAlgorithm, parts: Iterable[tuple[bytes, int]
 
     Only for algorithms with the `combines` trait. Without parts, the result is the CRC of empty data.
     """
-    check(algorithm in _COMBINE, "only CRCs combine")
-    combine = _COMBINE[algorithm]
+    check(algorithm in _CRC, "only CRCs combine")
     digest_bytes = _TRAITS[algorithm].digest_bytes
     whole = 0
     for digest, size_bytes in parts:
         check(len(digest) == digest_bytes, "the CRC of a part has the wrong length")
-        whole = combine(whole, int.from_bytes(digest, "big"), size_bytes)
+        whole = combine(algorithm, whole, int.from_bytes(digest, "big"), size_bytes)
     return whole.to_bytes(digest_bytes, "big")
 
 

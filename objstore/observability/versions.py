@@ -8,7 +8,7 @@ from functools import cache
 
 from objstore import __version__
 
-__all__ = ["LIBRARIES", "version_lines", "versions"]
+__all__ = ["LIBRARIES", "installed_version", "version_lines", "versions"]
 
 LIBRARIES = (
     "apsw",
@@ -27,9 +27,7 @@ LIBRARIES = (
 @cache
 def versions() -> dict[str, str]:
     """Return name and version of everything that takes part; of what runs, also after an upgrade replaced it."""
-    from importlib import metadata  # noqa: PLC0415 - only who asks pays for loading this, and the SQLite library
-
-    import apsw  # noqa: PLC0415
+    import apsw  # noqa: PLC0415 - only who asks pays for loading the SQLite library
 
     found = {
         "objstore": __version__,
@@ -37,12 +35,16 @@ def versions() -> dict[str, str]:
         "sqlite": apsw.sqlite_lib_version(),
     }
     found["platform"] = platform.platform()
-    for name in LIBRARIES:
-        try:
-            found[name] = metadata.version(name)
-        except metadata.PackageNotFoundError:
-            found[name] = "not installed"
-    return found
+    return found | {name: installed_version(name) or "not installed" for name in LIBRARIES}
+
+
+def installed_version(library: str) -> str | None:
+    from importlib import metadata  # noqa: PLC0415 - only who asks pays for loading this
+
+    try:
+        return metadata.version(library)
+    except metadata.PackageNotFoundError:
+        return None
 
 
 def version_lines() -> Iterator[str]:

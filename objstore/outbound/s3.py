@@ -13,6 +13,8 @@ import hashlib
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
+from inspect import signature
+from socket import gaierror
 from ssl import SSLContext
 from typing import Any, Final, Self, TypeAlias
 from urllib.parse import quote, urlsplit
@@ -443,8 +445,11 @@ async def _through(
         response = await send(headers=headers | proxy.headers, proxy=address)
     except aiohttp.ClientHttpProxyError as error:
         raise proxy.rejection(error.status, url.authority) from None
-    except (aiohttp.ClientProxyConnectionError, aiohttp.ClientConnectorDNSError) as error:
-        raise proxy.failure(error) from None
+    except aiohttp.ClientConnectorError as error:
+        is_unresolved = isinstance(error.__cause__, gaierror)  # Only the proxy's name is looked up.
+        if is_unresolved or isinstance(error, aiohttp.ClientProxyConnectionError):
+            raise proxy.failure(error) from None
+        raise
     if response.status == 407:
         response.close()
         raise proxy.rejection(response.status, url.authority)
@@ -458,6 +463,9 @@ def _new_session(
 
     `timeout_s` limits connecting and each wait for response bytes.
     """
+    # Each entry of an object's metadata is a header. Older releases of aiohttp have fixed limits.
+    limits: dict[str, Any] = {"max_field_size": 64 * 1024, "max_headers": 4096}
+    known = signature(aiohttp.ClientSession).parameters
     session = aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=connections, ssl=tls or True),
         timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
@@ -465,8 +473,7 @@ def _new_session(
         auto_decompress=False,
         skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
         read_bufsize=512 * 1024,
-        max_field_size=64 * 1024,
-        max_headers=4096,  # Each entry of an object's metadata is a header.
+        **{name: limit for name, limit in limits.items() if name in known},
     )
     # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
     session._retry_connection = False  # noqa: SLF001 - there is no public switch

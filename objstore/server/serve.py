@@ -55,6 +55,7 @@ from objstore.server.http.certificate_watch import reload_certificate, see_files
 from objstore.server.http.listener import AsgiApp, Listener
 from objstore.server.http.startup_gate import StartupGate
 from objstore.server.http.tls import expiry_notice, expiry_s, load_tls
+from objstore.server.library_notices import library_notices
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.memory_plan import plan_memory
@@ -190,6 +191,7 @@ async def _serve(
             *(*node.notices, *count.notices(), *limits, *console.notices),
             *role_notices(settings.access.oidc_providers),
             *_see_certificate(tls, node.metrics),
+            *library_notices(settings.listen),
         ]
         await _start_workers(node, listener, is_explicit=count.is_explicit)
         announce(_banner(settings, node.root_keys, notices, begun_s=begun_s))

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from objstore.iam.errors import ValidationError
 from objstore.lazy_imports import aead, argon2, crypto_errors
+from objstore.model.errors import NotImplementedByStore
 
 __all__ = ["BodyKey", "decrypt", "derive_key", "encrypt", "salt_of"]
 
@@ -33,9 +34,18 @@ class BodyKey(NamedTuple):
 
 
 def derive_key(secret: str, salt: bytes | None = None) -> BodyKey:
-    """Derive the key for a salt, by default a new one. This blocks for about 0.1 seconds and uses 64 MiB."""
+    """Derive the key for a salt, by default a new one. This blocks for about 0.1 seconds and uses 64 MiB.
+
+    Raises `NotImplementedByStore` if the installed cryptography lacks Argon2.
+    """
     salt = salt or os.urandom(_SALT_BYTES)
-    kdf = argon2.Argon2id(salt=salt, length=32, iterations=1, lanes=4, memory_cost=64 * 1024)
+    try:
+        kdf = argon2.Argon2id(salt=salt, length=32, iterations=1, lanes=4, memory_cost=64 * 1024)
+    except (ImportError, crypto_errors.UnsupportedAlgorithm) as error:
+        raise NotImplementedByStore(
+            "MinIO encrypts credentials with Argon2, which the installed cryptography library lacks. "
+            'Run pip install "cryptography>=44" in the environment of objstore, and restart it.'
+        ) from error
     return BodyKey(salt, kdf.derive(secret.encode()))
 
 

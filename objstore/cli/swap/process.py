@@ -15,7 +15,6 @@ from threading import Thread
 from typing import Final
 
 import msgspec
-import uvloop
 
 from objstore.clock import SystemClock
 from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
@@ -24,6 +23,7 @@ from objstore.model.import_progress import TEXT_MAX, ImportProgress
 from objstore.model.startup import StartupError
 from objstore.outbound.s3 import S3Endpoint
 from objstore.server.process.allocator import keep_freed_memory
+from objstore.server.process.event_loop import new_event_loop
 
 __all__ = ["JOURNAL_NAME", "ImportJob", "Message", "run_importer"]
 
@@ -116,7 +116,8 @@ def _main() -> None:
     )
     keep_freed_memory()
     try:
-        uvloop.run(run_import(options, report, SystemClock(), send))
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
+            runner.run(run_import(options, report, SystemClock(), send))
         # The operator can accept that MinIO's data is unreadable, but not that the new store was full.
         report.progress.error = report.progress.error or report.outage[:TEXT_MAX]
     except (StartupError, OSError) as error:

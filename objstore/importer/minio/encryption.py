@@ -23,6 +23,7 @@ from objstore.importer.minio.frames import frames
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
 from objstore.lazy_imports import aead, crypto_errors, load
+from objstore.model.errors import NotImplementedByStore
 
 __all__ = ["ObjectKey", "decrypt_config", "plain_size", "unseal"]
 
@@ -144,8 +145,11 @@ def decrypt_config(secrets: Secrets, path: str, data: bytes) -> bytes:
 
 def _decrypt_as_root(secrets: Secrets, salt: bytes, data: bytes) -> bytes:
     if secrets.root_password:
-        with suppress(ValidationError):
+        try:
             key = bodies.derive_key(f"{secrets.root_user}:{secrets.root_password}", salt)
+        except NotImplementedByStore as error:
+            raise ItemError(error.message) from error
+        with suppress(ValidationError):
             return bodies.decrypt(key, data)
     raise ItemError(
         "it is encrypted with MinIO's root credentials; set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to the values that MinIO had"

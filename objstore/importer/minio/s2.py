@@ -7,7 +7,7 @@ from typing import Final
 
 from objstore.importer.minio.frames import frames
 from objstore.importer.records import DamageError
-from objstore.lazy_imports import awscrt_checksums
+from objstore.model.crcs import crc32c
 
 __all__ = ["decompress"]
 
@@ -33,7 +33,7 @@ def decompress(chunks: Iterable[bytes]) -> Iterator[bytes]:
                 block = _decode(frame[8:]) if kind == _COMPRESSED else frame[8:]
             except IndexError as error:
                 raise DamageError(_DAMAGED) from error
-            crc = awscrt_checksums.crc32c(block)
+            crc = crc32c(block)
             masked = ((crc >> 15 | crc << 17) + 0xA282EAD8) % 2**32
             if masked.to_bytes(4, "little") != frame[4:8]:
                 raise DamageError(_DAMAGED)

@@ -25,7 +25,8 @@ from objstore.jobs.clock_guard import TRUSTED_TIME
 from objstore.jobs.contention import LOAD, Load
 from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
-from objstore.lazy_imports import REQUEST_MODULES, load, preload
+from objstore.lazy_imports import REQUEST_MODULES, preload
+from objstore.model.crcs import load_crc_library
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
@@ -67,7 +68,7 @@ def run(cluster_id: str, name: str, *numbers: str) -> None:
     main_pid, link, shared_page, *channel = map(int, numbers)
     page = PageReader(shared_page, owner_pid=main_pid)
     keep_freed_memory()
-    load("awscrt.checksums")
+    load_crc_library()
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         try:
             runner.run(

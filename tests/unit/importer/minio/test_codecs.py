@@ -20,7 +20,8 @@ from objstore.importer.minio.highwayhash import bitrot_hash
 from objstore.importer.minio.s2 import decompress
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
-from objstore.lazy_imports import aead, awscrt_checksums
+from objstore.lazy_imports import aead
+from objstore.model.crcs import crc32c
 
 VECTORS = json.loads(Path(__file__).with_name("codec_vectors.json").read_text())
 SECRETS = Secrets(kms_key="test:" + "A" * 43 + "=")
@@ -37,7 +38,7 @@ def key_of(vector, secrets=SECRETS):
 
 
 def frame(kind, block, content):
-    crc = awscrt_checksums.crc32c(content)
+    crc = crc32c(content)
     body = (((crc >> 15 | crc << 17) + 0xA282EAD8) % 2**32).to_bytes(4, "little") + block
     return bytes([kind]) + len(body).to_bytes(3, "little") + body
 
