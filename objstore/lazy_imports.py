@@ -47,7 +47,7 @@ __all__ = [
 
 _ZSTD: Final = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
 HAS_ZSTD: Final = bool(find_spec(_ZSTD.partition(".")[0]) and find_spec(_ZSTD))
-"""Otherwise cramjam takes its place. The backport is only in the extra `speed`, because urllib3 and aiohttp would offer its coding."""
+"""Otherwise cramjam takes its place. The backport is optional, because it changes the Accept-Encoding of urllib3 and aiohttp."""
 
 REQUEST_MODULES: Final = (
     "anycrc",

@@ -1,7 +1,7 @@
 """CRC-32C and CRC-64/NVME, and the combination of CRCs.
 
-anycrc is always installed. awscrt is three times as fast and releases the GIL, so it is used where it is installed. It is only in the
-extra `speed`, because its presence changes how boto3 signs and uploads.
+anycrc is always installed. awscrt is three times as fast and releases the GIL, so it is used where it is installed. It is only
+in the extra `speed`, because its presence changes how boto3 signs and uploads.
 """
 
 from __future__ import annotations

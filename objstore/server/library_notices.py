@@ -1,7 +1,7 @@
 """Banner notices about installed libraries that have known security faults, or are slow.
 
-The wheel accepts old libraries, so that installing it changes nothing in a project under test. That is harmless on loopback. A server
-that other machines can reach says what to upgrade. The locked installations get no notice.
+The wheel accepts old libraries, so that installing it changes nothing in a project under test. That is harmless on loopback. A
+server that other machines can reach says what to upgrade. The locked installations get no notice.
 """
 
 from __future__ import annotations

@@ -69,10 +69,8 @@ def _blob(name: str, *, nullable: bool = False) -> Column[bytes]:
 def _clustered(
     name: str, *parts: Any, info: dict[str, Any] | None = None, metadata: MetaData = METADATA
 ) -> Table:
-    """Declare a strict `WITHOUT ROWID` table, whose rows SQLite stores in the B-tree of the primary key."""
-    return Table(
-        name, metadata, *parts, sqlite_with_rowid=False, sqlite_strict=True, info=info or {}
-    )
+    """Declare a `WITHOUT ROWID` table, whose rows SQLite stores in the B-tree of the primary key."""
+    return Table(name, metadata, *parts, sqlite_with_rowid=False, info=info or {})
 
 
 def _version_columns() -> list[Column[Any]]:
@@ -121,7 +119,6 @@ SHARDS: Final = Table(
     _integer("part_bytes"),
     UniqueConstraint("bucket_id", "partition"),
     CheckConstraint("objects >= 0 AND versions >= 0 AND size_bytes >= 0 AND part_bytes >= 0"),
-    sqlite_strict=True,
 )
 
 OBJECTS: Final = _clustered("objects", *_version_columns(), PrimaryKeyConstraint("shard", "key"))
@@ -140,7 +137,6 @@ INLINE: Final = Table(
     Column("id", Integer, primary_key=True),
     _blob("digest"),
     _blob("data"),
-    sqlite_strict=True,
 )
 
 UPLOADS: Final = _clustered(
@@ -227,7 +223,6 @@ SETTINGS: Final = Table(
     METADATA,
     Column("shard", Integer, primary_key=True),
     _blob("record"),
-    sqlite_strict=True,
     info={"format": SETTINGS_FORMAT},
 )
 
@@ -252,7 +247,6 @@ CHANGE_LOGS: Final = Table(
     METADATA,
     Column("shard", Integer, primary_key=True),
     _blob("record"),
-    sqlite_strict=True,
     info={"format": CHANGES_FORMAT},
 )
 
@@ -346,12 +340,14 @@ def _format(table: Table) -> int:
 
 
 def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
+    """Return the statements that create tables, all of them `STRICT`. SQLAlchemy 1.4 has no option for that."""
     dialect = sqlite.dialect()
     statements = []
     for table in tables:
-        statements.append(
-            str(CreateTable(table, if_not_exists=if_not_exists).compile(dialect=dialect))
-        )
+        create = str(
+            CreateTable(table, if_not_exists=if_not_exists).compile(dialect=dialect)
+        ).strip()
+        statements.append(f"{create}{'' if create.endswith(')') else ','}\n STRICT")
         statements += [
             str(CreateIndex(index).compile(dialect=dialect))
             for index in sorted(table.indexes, key=lambda index: str(index.name))
