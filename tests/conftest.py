@@ -47,7 +47,7 @@ gc.set_threshold(50_000)
 # A shell ignores SIGINT for what it runs in the background. The programs that the tests start and interrupt would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 # By default, structlog highlights the source and prints the variables of each frame, which takes seconds for one traceback.
-structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
+structlog.get_config()["processors"][-1].exception_formatter = structlog.dev.plain_traceback
 # How long an example takes says nothing on a busy machine. Only long runs draw new examples.
 settings.register_profile(
     "unhurried",

@@ -214,6 +214,7 @@ def _parse(token: str) -> dict[str, Any]:
     if len(token) > _TOKEN_CHARACTERS_MAX:
         raise InvalidIdentityToken("The token is too long.")
     try:
+        jwt.get_unverified_header(token)  # Older releases of PyJWT validate the header only here.
         payload = jwt.PyJWS().decode(token, options={"verify_signature": False})
         return msgspec.json.decode(payload, type=dict[str, Any])
     except (jwt.PyJWTError, ValueError, RecursionError) as error:

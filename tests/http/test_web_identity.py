@@ -17,7 +17,7 @@ from objstore.iam.errors import InvalidInput
 from objstore.iam.issuer_keys import issuer_name
 from objstore.server.gateway.issuer_documents import fetch_document
 from tests.kit.clients.iam import Iam, Session
-from tests.kit.clients.issuer import running_issuer
+from tests.kit.clients.issuer import public_jwk, running_issuer
 
 HOUR_S = 3600
 LISTS = json.dumps(
@@ -163,7 +163,7 @@ def test_keys_come_from_the_issuer_and_from_nowhere_else(run, issuer):
         visitor = await role_for(web, issuer)
         with running_issuer() as other:
             key = other.keys["first"]
-            shown = jwt.algorithms.ECAlgorithm.to_jwk(key.public_key(), as_dict=True)
+            shown = public_jwk(key)
             certificate = base64.b64encode(b"x").decode()
             chosen = {"jku": other.jwks_uri, "x5u": other.url, "jwk": shown, "x5c": [certificate]}
             token = issuer.token(web, key=key, headers=chosen)

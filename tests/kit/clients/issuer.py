@@ -18,11 +18,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from objstore.clock import SystemClock
 from objstore.model.instant import Clock
 
-__all__ = ["HOUR_S", "Issuer", "running_issuer"]
+__all__ = ["HOUR_S", "Issuer", "public_jwk", "running_issuer"]
 
 HOUR_S = 3600
 Reply: TypeAlias = tuple[int, dict[str, str], bytes]
 """Status, headers and body."""
+
+
+def public_jwk(key: ec.EllipticCurvePrivateKey) -> dict[str, str]:
+    """Return the public part of a P-256 key. The oldest PyJWT that is tested cannot export it."""
+    point = key.public_key().public_numbers()
+    x, y = (base64.urlsafe_b64encode(one.to_bytes(32)).decode().rstrip("=") for one in (point.x, point.y))
+    return {"kty": "EC", "crv": "P-256", "x": x, "y": y}
 _BAD_CLIENT = b'{"error": "invalid_client", "error_description": "The secret has expired."}'
 
 
@@ -83,7 +90,7 @@ class Issuer:
             return 200, {}, json.dumps(places).encode()
         shown = [
             {
-                **jwt.algorithms.ECAlgorithm.to_jwk(key.public_key(), as_dict=True),
+                **public_jwk(key),
                 "kid": name,
                 "use": "sig",
             }
