@@ -3,7 +3,7 @@
     python tools/smoke.py                            with the oldest and the newest Python that the package names
     python tools/smoke.py 3.12 /opt/bin/python3.14   with these
 
-The first of them gets the oldest libraries that the package takes: somebody may have them already.
+Python 3.11 gets every dependency at its lower bound (`requirements/lowest.lock`), and also runs a selection of the tests.
 
 What this catches: files missing from the wheel, a dependency that only the development environment has, an entry point
 that does not start, an interpreter on which it works differently. A Python that the machine lacks is told, and the next older one
@@ -30,6 +30,20 @@ sys.path.insert(0, str(ROOT / "tools"))
 from uv_program import Uv  # noqa: E402 - found through the line above, as a script has no package
 
 READY_S_MAX = 60.0
+LOWEST_TESTS = (
+    "e2e/test_backends.py::test_backend[multidrive-2]",
+    "e2e/test_boto3_objects.py",
+    "e2e/test_libraries.py",
+    "e2e/test_tls_version.py",
+    "http/test_console.py",
+    "http/test_console_assets.py",
+    "http/test_console_routing.py",
+    "http/test_iceberg_catalog.py",
+    "http/test_oidc_tokens.py",
+    "http/test_web_identity.py",
+    "unit/model/test_digests.py",
+)
+"""Together they use every dependency that a server imports."""
 
 
 def main(arguments: list[str]) -> int:
@@ -49,7 +63,7 @@ def main(arguments: list[str]) -> int:
     for interpreter in dict.fromkeys(interpreters):
         if interpreter is None:
             return 1
-        try_out(wheels[0], interpreter, has_oldest=interpreter == interpreters[0])
+        try_out(wheels[0], interpreter, has_oldest=version_of(interpreter) == named_versions()[0])
     return 0
 
 
@@ -61,6 +75,11 @@ def named_versions() -> list[str]:
         re.fullmatch(r"Programming Language :: Python :: (3\.\d+)", line) for line in classifiers
     )
     return [match[1] for match in found if match]
+
+
+def version_of(interpreter: str) -> str:
+    program = "import sys; print(*sys.version_info[:2], sep='.')"
+    return subprocess.check_output([interpreter, "-c", program], text=True).strip()
 
 
 def first_found(names: list[str]) -> str | None:
@@ -96,20 +115,29 @@ def try_out(wheel: Path, interpreter: str, *, has_oldest: bool) -> None:
         # Each of its processes would compile everything anew where none may keep what it compiled.
         environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": str(folder)}
         subprocess.run(tour, check=True, cwd=folder, env=environment)
+        if has_oldest:
+            # Old libraries have deprecation warnings of their own.
+            tests = [
+                tour[0],
+                "-m",
+                "pytest",
+                "-q",
+                "-Wignore",
+                "-pno:cacheprovider",
+                f"--basetemp={folder / 'tmp'}",
+            ]
+            tests += [f"tests/{name}" for name in LOWEST_TESTS]
+            subprocess.run(tests, check=True, cwd=ROOT, env=environment | {"PYTHONPATH": ""})
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
 def install(wheel: Path, folder: Path, interpreter: str, *, has_oldest: bool) -> None:
-    """Make a clean environment from the wheel, with run.lock or the lower bounds of pyproject.toml."""
+    """Make a clean environment from the wheel, with run.lock or lowest.lock."""
     uv, failed = Uv(), "the wheel cannot be installed"
     python = ["--python", folder / "bin" / "python"]
     uv.run(failed, "venv", "--python", interpreter, folder)
-    if has_oldest:
-        how = ("--resolution", "lowest-direct", "--only-binary", ":all:")
-        uv.run(failed, "pip", "install", *how, *python, wheel)
-        return
-    lock = ROOT / "requirements" / "run.lock"
+    lock = ROOT / "requirements" / ("lowest.lock" if has_oldest else "run.lock")
     uv.run(failed, "pip", "sync", "--require-hashes", *python, lock)
     uv.run(failed, "pip", "install", "--no-deps", *python, wheel)
 

@@ -14,6 +14,7 @@ from random import Random
 import pytest
 import xxhash
 
+from objstore.compression import frames
 from objstore.compression.frames import FRAME_BYTES, FrameRange, decompress_whole
 from objstore.compression.streams import CompressingReader, decompressed
 from objstore.lazy_imports import zstd
@@ -117,6 +118,21 @@ def test_no_changed_or_missing_byte_gives_wrong_data():
             damaged = stored[:at] + bytes([stored[at] ^ 1 << bit]) + stored[at + 1 :]
             with pytest.raises(UnreadableData):
                 decompress_whole(damaged, compression, len(data))
+
+
+@pytest.mark.parametrize("writer_has_zstd", [False, True])
+def test_cramjam_and_the_zstd_module_read_each_others_frames(monkeypatch, writer_has_zstd):
+    data = letters(FRAME_BYTES)
+    monkeypatch.setattr(frames, "HAS_ZSTD", writer_has_zstd)
+    frame = frames.compress_frame(data)
+    index = len(frame).to_bytes(4)
+    compression = Compression(1, FRAME_BYTES, len(frame) + 4, xxhash.xxh3_64_intdigest(index))
+    monkeypatch.setattr(frames, "HAS_ZSTD", not writer_has_zstd)
+    assert len(frame) < len(data)
+    assert decompress_whole(frame + index, compression, len(data)) == data
+    monkeypatch.setattr(frames, "HAS_ZSTD", False)
+    with pytest.raises(UnreadableData):
+        decompress_whole(frame + index, compression, len(data) - 1)
 
 
 def test_a_frame_cannot_cause_a_large_allocation():

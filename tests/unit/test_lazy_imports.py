@@ -92,7 +92,7 @@ def test_preload_covers_every_deferred_module_and_no_extra(deferred):
     }
     listed = {*lazy_imports.REQUEST_MODULES, *lazy_imports.MAIN_PROCESS_MODULES}
     assert "objstore.integrity.scrub.run" in deferred
-    assert (deferred | proxies | listed) - loaded == EXTRAS
+    assert (deferred | proxies | listed) - loaded == EXTRAS | {"cramjam"}
 
 
 def test_lazy_libraries_are_imported_only_under_their_lock(deferred):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import uuid
+from inspect import signature
 from types import SimpleNamespace
 from typing import Any
 
@@ -110,7 +111,11 @@ def run_command(server: Any, *arguments: str) -> tuple[int, str]:
         "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
     }
     others = {name: None for name in os.environ if name.startswith("OBJSTORE_")}
-    result = CliRunner(env=others | keys).invoke(
+    # Before version 8.2, click mixes the two streams by default.
+    apart: dict[str, Any] = dict.fromkeys(
+        signature(CliRunner).parameters.keys() & {"mix_stderr"}, False
+    )
+    result = CliRunner(env=others | keys, **apart).invoke(
         replication,
         [*arguments, "--url", server.endpoint_url],
         standalone_mode=False,

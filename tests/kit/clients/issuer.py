@@ -28,8 +28,13 @@ Reply: TypeAlias = tuple[int, dict[str, str], bytes]
 def public_jwk(key: ec.EllipticCurvePrivateKey) -> dict[str, str]:
     """Return the public part of a P-256 key. The oldest PyJWT that is tested cannot export it."""
     point = key.public_key().public_numbers()
-    x, y = (base64.urlsafe_b64encode(one.to_bytes(32)).decode().rstrip("=") for one in (point.x, point.y))
+    x, y = (
+        base64.urlsafe_b64encode(one.to_bytes(32)).decode().rstrip("=")
+        for one in (point.x, point.y)
+    )
     return {"kty": "EC", "crv": "P-256", "x": x, "y": y}
+
+
 _BAD_CLIENT = b'{"error": "invalid_client", "error_description": "The secret has expired."}'
 
 
