@@ -34,6 +34,13 @@ def bare(tmp_path_factory):
         yield server
 
 
+@pytest.fixture
+def place(bare):
+    found = place_on(bare)
+    with found.client:
+        yield found
+
+
 def crc(algorithm, data):
     """Compute a checksum header bit by bit."""
     polynomial, size = POLYNOMIALS[algorithm]
@@ -46,8 +53,8 @@ def crc(algorithm, data):
 
 
 @pytest.mark.parametrize("algorithm", POLYNOMIALS)
-def test_crcs_are_verified_and_combined_without_awscrt(bare, algorithm):
-    place, body = place_on(bare), bytes(range(251)) * 20
+def test_crcs_are_verified_and_combined_without_awscrt(place, algorithm):
+    body = bytes(range(251)) * 20
     header = f"x-amz-checksum-{algorithm.lower()}"
     assert place.ask("PUT empty", b"", (header, crc(algorithm, b""))).status == 200
     assert place.ask("PUT key", body, (header, crc(algorithm, body))).status == 200
@@ -60,8 +67,8 @@ def test_crcs_are_verified_and_combined_without_awscrt(bare, algorithm):
     assert checksum[1].encode() in done.body
 
 
-def test_minios_admin_api_says_how_to_get_argon2(bare):
-    client = place_on(bare).client
+def test_minios_admin_api_says_how_to_get_argon2(place):
+    client = place.client
     response = client.send(client.signed(RawCall("GET", "/minio/admin/v3/list-users")))
     assert response.status == 501
     assert 'pip install "cryptography>=44"' in json.loads(response.body)["Message"]
