@@ -34,6 +34,7 @@ LOWEST_TESTS = (
     "e2e/test_backends.py::test_backend[multidrive-2]",
     "e2e/test_boto3_objects.py",
     "e2e/test_libraries.py",
+    "e2e/test_throwaway.py",
     "e2e/test_tls_version.py",
     "http/test_console.py",
     "http/test_console_assets.py",

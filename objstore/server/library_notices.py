@@ -29,10 +29,11 @@ class _Fix(NamedTuple):
 SECURITY_FIXES: Final = (
     _Fix("aiohttp", "3.13.4", "parsing and decompression of HTTP messages"),
     _Fix("cryptography", "46.0.7", "checks of public keys and buffers"),
+    _Fix("httptools", "0.6.4", "malformed header names, which allow request smuggling"),
     _Fix("pyjwt", "2.15.0", "parsing of tokens"),
     _Fix("starlette", "1.3.1", "parsing of Host and Range headers and of forms"),
 )
-"""The last release of each library with a security fix in a part that handles input from the network, from its changelog."""
+"""The last release of each library with a security fix in a part that handles input from the network."""
 
 
 def library_notices(listen: ListenSettings) -> Iterator[str]:

@@ -190,8 +190,7 @@ async def _serve(
         notices = [
             *(*node.notices, *count.notices(), *limits, *console.notices),
             *role_notices(settings.access.oidc_providers),
-            *_see_certificate(tls, node.metrics),
-            *library_notices(settings.listen),
+            *(*_see_certificate(tls, node.metrics), *library_notices(listen)),
         ]
         await _start_workers(node, listener, is_explicit=count.is_explicit)
         announce(_banner(settings, node.root_keys, notices, begun_s=begun_s))

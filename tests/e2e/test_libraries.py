@@ -86,6 +86,7 @@ def test_only_a_server_on_the_network_warns_about_old_libraries(tmp_path, s3, co
     versions = {
         "starlette": "0.41.3",
         "pyjwt": "2.15",
+        "httptools": "0.6.4",
         "aiohttp": "3.9.5+debian",
         "cryptography": "100.0rc1",
     }

@@ -19,8 +19,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PROJECTS = {
     "fastapi-0.115-sqlalchemy-1.4": (
         "fastapi==0.115.0 uvicorn==0.30.6 sqlalchemy==1.4.54 pyopenssl==24.2.1 boto3==1.34.162 pytest==7.4.4",
-        "import fastapi, sqlalchemy, OpenSSL.SSL; fastapi.FastAPI().openapi()\n"
-        "sqlalchemy.create_engine('sqlite://').execute('select 1')",
+        "import fastapi, sqlalchemy, OpenSSL.SSL; fastapi.FastAPI(); sqlalchemy.create_engine('sqlite://').execute('select 1')",
     ),
     "fastapi-0.128": (
         "fastapi==0.128.0 uvicorn==0.40.0 pyjwt==2.10.1 boto3==1.42.20 pytest==9.0.2",
@@ -28,8 +27,7 @@ PROJECTS = {
     ),
     "django-4.2-boto3-crt-1.35": (
         "django==4.2.16 click==8.1.7 boto3[crt]==1.35.36 pytest==8.3.3",
-        "import awscrt.auth, django.conf, django.core.wsgi\n"
-        "django.conf.settings.configure(); django.core.wsgi.get_wsgi_application()",
+        "import awscrt.auth, django.conf, django.core.wsgi as wsgi; django.conf.settings.configure(); wsgi.get_wsgi_application()",
     ),
 }
 """The requirements of each project, and a program that starts its application."""

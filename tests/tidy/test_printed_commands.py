@@ -38,6 +38,7 @@ OTHER_PROGRAMS = {
     ("api/minio/ldap.py", "_revoke"): "mc",
     ("api/minio/remote_targets.py", "target_of"): "mc",
     ("s3/minio_replication.py", "_decode"): "mc",
+    ("server/library_notices.py", "_install_command"): "uv",
     ("iceberg/client_settings.py", "client_settings"): "spark-sql",
     ("server/banner.py", "_first_steps"): "aws",
 }

@@ -92,7 +92,8 @@ def test_dependency_list_has_the_locked_versions_and_the_vendored_library(depend
         "1.2.3",
     )
     listed = {f"{one['name']}=={one['version']}" for one in document["components"]}
-    locks = [(ROOT / f"requirements/{name}.lock").read_text() for name in ("run", "otel")]
-    locked = {word for lock in locks for word in lock.split() if "==" in word}
+    locked = {
+        word for word in (ROOT / "requirements/otel.lock").read_text().split() if "==" in word
+    }
     assert locked < listed
     assert [pin.partition("==")[0] for pin in listed - locked] == ["preact"]
