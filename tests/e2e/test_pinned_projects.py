@@ -27,7 +27,7 @@ PROJECTS = {
     ),
     "django-4.2-boto3-crt-1.35": (
         "django==4.2.16 click==8.1.7 boto3[crt]==1.35.36 pytest==8.3.3",
-        "import awscrt.auth, django.conf, django.core.wsgi as wsgi; django.conf.settings.configure(); wsgi.get_wsgi_application()",
+        "import awscrt, django.conf, django.core.wsgi as wsgi; django.conf.settings.configure(); wsgi.get_wsgi_application()",
     ),
 }
 """The requirements of each project, and a program that starts its application."""
