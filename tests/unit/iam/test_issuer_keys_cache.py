@@ -126,6 +126,12 @@ def test_a_hanging_issuer_does_not_delay_cached_keys():
     anyio.run(story)
 
 
+@pytest.mark.filterwarnings("ignore::jwt.warnings.InsecureKeyLengthWarning")
+def test_a_short_rsa_key_verifies_nothing():
+    key = rsa.generate_private_key(65537, 1024)
+    assert anyio.run(Issuer(jwk(key, "RS256")).signed, key, 0, "RS256") is False
+
+
 def test_a_key_verifies_the_algorithms_of_its_type():
     """`alg` is optional in a JWK, and binding where it is given. Unusable keys beside it do no harm."""
     key = rsa.generate_private_key(65537, 2048)
