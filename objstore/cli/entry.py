@@ -45,7 +45,7 @@ def _run() -> None:
         from objstore.cli.main import main as run  # noqa: PLC0415 - see the module docstring
     except ModuleNotFoundError as error:
         sys.exit(
-            f"objstore-node needs the package {error.name}, which is not installed in {sys.prefix}.\n"
+            f"This command needs the package {error.name}, which is not installed in {sys.prefix}.\n"
             "Next step: install objstore with its dependencies, here or in an environment of its own"
         )
     run()
