@@ -28,7 +28,7 @@ unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHO
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
 .PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
-.PHONY: test-changed test-all test-all-status arm64 test-arm64 test-kit check-extended ci-machine actionlint image-smoke release audit
+.PHONY: test-changed test-all test-all-status arm64 test-arm64 wine test-kit check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -84,6 +84,9 @@ arm64: setup
 test-arm64: arm64 etcd ## Run the test kit's tests and a cluster of mixed architectures under QEMU (needs Debian 12)
 	$(IN_MEMORY) .tools/arm64/bin/python -m pytest -m "not system" tests/unit/testing
 	$(BIN)/python -m pytest tests/e2e/test_mixed_architectures.py
+
+wine: setup ## Install a Windows Python under Wine (as root, on Debian 12; needs micromamba), and run ARGS="python ..." with it
+	@$(BIN)/python tools/wine.py $(ARGS)
 
 # For macOS, so without the fork server, which only Linux has.
 test-kit: setup ## Run only the fast tests of the test kit, objstore.testing

@@ -141,10 +141,10 @@ def install_packages(packages: dict[str, str]) -> str:
         raise CannotGetError(f"needs root and apt-get to install {' '.join(missing)}")
     quiet = {"DEBIAN_FRONTEND": "noninteractive"}
     waiting = ["-o", "DPkg::Lock::Timeout=60", "-qq"]
-    _run(["apt-get", *waiting, "update"], ROOT, quiet)
+    run_quietly(["apt-get", *waiting, "update"], ROOT, quiet)
     install = ["apt-get", *waiting, "install", "-y", "--no-install-recommends", *missing]
     with _no_service_starts():
-        _run(install, ROOT, quiet)
+        run_quietly(install, ROOT, quiet)
     if damaged := _missing(packages):
         raise CannotGetError(f"files are missing: run apt-get reinstall {' '.join(damaged)}")
     return f"installed {' '.join(missing)}"
@@ -192,20 +192,20 @@ def install_conda(name: str, packages: tuple[str, ...]) -> str:
     """Create a conda environment in the cache with packages from conda-forge."""
 
     def create(_sources: Path, folder: Path) -> None:
-        _need("micromamba")
+        need("micromamba")
         folder.rmdir()
         command = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(folder)]
-        _run([*command, "--override-channels", "--channel", "conda-forge", *packages], CACHE)
+        run_quietly([*command, "--override-channels", "--channel", "conda-forge", *packages], CACHE)
 
     return build(name, create, " ".join(packages))
 
 
 def build_javascript(sources: Path, folder: Path) -> None:
     """Install what package-lock.json names; the lock names no registry, so that npm's own setting decides."""
-    _need("node", "npm")
+    need("node", "npm")
     for name in ("package.json", "package-lock.json"):
         shutil.copy(sources / name, folder)
-    _run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"], folder)
+    run_quietly(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"], folder)
 
 
 def build_go(sources: Path, folder: Path) -> None:
@@ -215,52 +215,52 @@ def build_go(sources: Path, folder: Path) -> None:
 
 def compile_go(sources: Path, package: str, output: Path) -> None:
     """Compile a package with the modules that go.mod and go.sum in `sources` pin."""
-    _need("go")
+    need("go")
     settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0", "GOGC": "400"}
     command = ["go", "build", "-mod=readonly", "-buildvcs=false", *QUICK_GO_BUILD]
-    _run([*command, "-o", str(output), package], sources, settings, seconds=COMMAND_S)
+    run_quietly([*command, "-o", str(output), package], sources, settings, seconds=COMMAND_S)
 
 
 def fetch_jars(sources: Path, folder: Path) -> None:
     """Copy the dependencies of pom.xml to `jars/`."""
-    _need("mvn")
+    need("mvn")
     shutil.copy(sources / "pom.xml", folder)
     copying = ["dependency:copy-dependencies", f"-DoutputDirectory={folder / 'jars'}"]
     with _MAVEN:
-        _run(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", *copying], folder)
+        run_quietly(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", *copying], folder)
 
 
 def build_java(sources: Path, folder: Path) -> None:
     """Fetch the jars and compile the classes with javac, which needs no further Maven plugin."""
-    _need("javac")
+    need("javac")
     fetch_jars(sources, folder)
     options = ["-encoding", "UTF-8", "-proc:none", "-cp", f"{folder}/jars/*"]
     classes = folder / "classes"
     programs = [str(path) for path in sorted(sources.glob("*.java"))]
-    _run(["javac", *options, "-d", str(classes), *programs], folder)
+    run_quietly(["javac", *options, "-d", str(classes), *programs], folder)
 
 
 def compile_command(name: str) -> str:
     """Compile a program of others into `bin/` of the cache, where the tests find it before the distribution's."""
-    _need("go")
+    need("go")
     module, folder = GO_COMMANDS[name], CACHE / "bin"
     stamp = folder / f"{name}.{STAMP}"
     if stamp.is_file() and stamp.read_text(encoding="ascii") == module:
         return "there already"
     folder.mkdir(parents=True, exist_ok=True)
     settings = {"GOBIN": str(folder), "CGO_ENABLED": "0"}
-    _run(["go", "install", module], folder, settings, seconds=COMMAND_S)
+    run_quietly(["go", "install", module], folder, settings, seconds=COMMAND_S)
     stamp.write_text(module, encoding="ascii")
     return "built"
 
 
-def _need(*programs: str) -> None:
+def need(*programs: str) -> None:
     missing = [program for program in programs if shutil.which(program) is None]
     if missing:
         raise CannotGetError(f"{' and '.join(missing)} not installed")
 
 
-def _run(
+def run_quietly(
     command: list[str], folder: Path, more: dict[str, str] | None = None, *, seconds: int = BUILD_S
 ) -> None:
     try:
