@@ -9,6 +9,8 @@ PYTEST_ARGS = $(TEST_ARGS) --ignore tests/tidy --file-times=results/times/$@.tsv
 PYTEST = $(BIN)/python -m pytest $(PYTEST_ARGS)
 MEASURED = -p no:slipcover -p tests.line_coverage --coverage-to=results/coverage/$@
 IN_MEMORY = TMPDIR="$$($(PYTHON) -I tools/temporary_directory.py)"
+TYPES_FOR = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --package objstore
+TYPES = $(BIN)/mypy --platform linux && $(call TYPES_FOR,win32) && $(call TYPES_FOR,darwin)
 DATA ?= ./data
 ARGS ?=
 SEED ?= 1
@@ -27,15 +29,15 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
-.PHONY: test-changed test-all test-all-status arm64 test-arm64 wine test-kit check-extended ci-machine actionlint image-smoke release audit
+.PHONY: always help run cluster test test-fast test-bytecode test-images test-system test-extended setup setup-run check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-large bench-overload sim sim-campaign sim-exhaustive fuzz conformance conformance-iceberg conformance-keycloak conformance-sdks docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
+.PHONY: test-changed test-all test-all-status arm64 test-arm64 wine test-wine test-macos test-kit first-steps check-extended ci-machine actionlint image-smoke release audit
 
 help: ## List the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-22s%s\n", $$1, $$2 }'
 
 # DATA may contain spaces, or a `~` that the shell did not expand.
 run: export DATA := $(if $(filter ~/%,$(DATA)),$(patsubst ~/%,$(HOME)/%,$(DATA)),$(DATA))
-run: setup ## Serve S3 on http://127.0.0.1:9000 with data under ./data (DATA=DIR, ARGS="--address ...")
+run: setup-run ## Serve S3 on http://127.0.0.1:9000 with data under ./data (DATA=DIR, ARGS="--address ...")
 	@exec $(BIN)/objstore-node serve "$$DATA" $(ARGS)
 
 cluster: setup etcd ## Start a three-node trial cluster on this machine (as root, each node gets a network namespace)
@@ -85,12 +87,21 @@ test-arm64: arm64 etcd ## Run the test kit's tests and a cluster of mixed archit
 	$(IN_MEMORY) .tools/arm64/bin/python -m pytest -m "not system" tests/unit/testing
 	$(BIN)/python -m pytest tests/e2e/test_mixed_architectures.py
 
-wine: setup ## Install a Windows Python under Wine (as root, on Debian 12; needs micromamba), and run ARGS="python ..." with it
-	@$(BIN)/python tools/wine.py $(ARGS)
+wine: setup ## Install a Windows Python under Wine, for tools/wine.py (needs root, Debian 12 and micromamba)
+	@$(BIN)/python tools/wine.py
 
-# For macOS, so without the fork server, which only Linux has.
+test-wine: wine ## Run the test kit's tests on Windows under Wine, and name those that do not apply there
+	$(BIN)/python tools/wine.py python -m pytest -m "not system" tests/unit/testing $(ARGS)
+
+test-macos: setup ## Run the tests of `make test` and of the test kit in an imitation of macOS
+	$(BIN)/python -m tests.kit.machines.macos -m pytest $(PYTEST_ARGS) -m core
+	$(BIN)/python -m tests.kit.machines.macos -m pytest $(PYTEST_ARGS) -m "not system and not core" tests/unit/testing
+
 test-kit: setup ## Run only the fast tests of the test kit, objstore.testing
-	$(PYTEST) -m "not system" tests/unit/testing --ignore-glob "*/test_fork*.py"
+	$(PYTEST) -m "not system" tests/unit/testing
+
+first-steps: ## Test `make run` in a terminal, as the README describes it (needs port 9000, and no ./data)
+	@$(PYTHON) tools/first_steps.py
 
 check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, the fast and system tests
 	.ci/run
@@ -117,6 +128,10 @@ BOOTSTRAP = @command -v "$(PYTHON)" > /dev/null || { echo "setup: $(PYTHON) not 
 setup: ## Create .venv/ from the lock file
 	$(BOOTSTRAP) dev
 
+# Without the development packages, unless .venv/ has them already.
+setup-run:
+	$(BOOTSTRAP) serve
+
 .venv-%/.objstore-stamp: always
 	$(BOOTSTRAP) $*
 
@@ -132,7 +147,7 @@ always:
 
 # mypy and the tidy tests run in parallel, on one core each.
 gates: format-check lint contracts ## Run the static checks: format, lint, import contracts, types, conventions
-	@$(BIN)/mypy & types=$$!; $(BIN)/python -m pytest -q tests/tidy; tidy=$$?; wait $$types && exit $$tidy
+	@{ $(TYPES); } & types=$$!; $(BIN)/python -m pytest -q tests/tidy; tidy=$$?; wait $$types && exit $$tidy
 
 fmt: setup ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
@@ -147,8 +162,8 @@ lint: setup ## Run the linter
 contracts: setup ## Check the import rules between layers
 	$(BIN)/lint-imports --no-cache > .contracts.log || { cat .contracts.log; exit 1; }
 
-types: setup ## Check types
-	$(BIN)/mypy
+types: setup ## Check types, and those of the package also for Windows and macOS
+	$(TYPES)
 
 tidy: setup ## Check the project's conventions (tests/tidy)
 	$(BIN)/python -m pytest -q tests/tidy
@@ -170,6 +185,7 @@ client-programs: ## Install the non-Python S3 clients for the system tests (as r
 clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients*.lock)) ## Install all test clients, including large Python packages and slow builds (rclone, restic, Litestream, OpenTofu)
 	@$(PYTHON) -I tools/client_programs.py all
 	-@$(BIN)/python tools/arm64.py
+	-@$(BIN)/python tools/wine.py
 
 etcd: setup ## Download etcd into .tools/ unless it is installed
 	@$(BIN)/python tools/etcd.py

@@ -1,4 +1,7 @@
-"""Shared fixtures: HTTP and HTTPS servers, etcd, loop drives, and a shell for third-party clients."""
+"""Shared fixtures: HTTP and HTTPS servers, etcd, loop drives, and a shell for third-party clients.
+
+This file also loads on Windows, so fixtures import the modules that need Unix themselves.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,9 @@ from hypothesis import HealthCheck, settings
 
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
-from tests.kit.machines.cluster_slots import cluster_slot
-from tests.kit.machines.etcd_members import EtcdMembers
-from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.etcd_versions import etcd_programs
-from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.layouts import QUICK, SPREAD, TINY
-from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.tuning import BUSY_MACHINE, tune, with_timeouts
+from tests.kit.machines.tuning import BUSY_MACHINE, import_product, tune, with_timeouts
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
 
@@ -151,6 +149,8 @@ def closed_address():
 @pytest.fixture(scope="session")
 def etcd_program():
     """Give the program of etcd."""
+    from tests.kit.machines.etcd_process import find_etcd
+
     require("etcd")
     return find_etcd()
 
@@ -165,6 +165,8 @@ def etcd_versions():
 @pytest.fixture(scope="session")
 def etcd(etcd_program, tmp_path_factory):
     """Give one running server to all tests that do not stop it; each uses keys of its own."""
+    from tests.kit.machines.etcd_process import EtcdProcess
+
     with EtcdProcess(etcd_program, tmp_path_factory.mktemp("etcd")) as process:
         yield process
 
@@ -172,6 +174,8 @@ def etcd(etcd_program, tmp_path_factory):
 @pytest.fixture(scope="module")
 def etcd_members(etcd_program, tmp_path_factory):
     """Give three members to tests that let one of them die at a time."""
+    from tests.kit.machines.etcd_members import EtcdMembers
+
     with EtcdMembers(etcd_program, tmp_path_factory.mktemp("etcd-members")) as members:
         yield members
 
@@ -179,6 +183,8 @@ def etcd_members(etcd_program, tmp_path_factory):
 @pytest.fixture
 def own_cluster():
     """Admit a test that starts a cluster without `MixedCluster`, which waits for its slot itself."""
+    from tests.kit.machines.cluster_slots import cluster_slot
+
     with cluster_slot():
         yield
 
@@ -194,6 +200,8 @@ def etcd_settings(etcd, request):
 @pytest.fixture
 def drives():
     """Six drives that fail as real ones do, as fast as memory: what others do with the disk is no fault of theirs."""
+    from tests.kit.machines.loop_drives import LoopDrives
+
     require("drives")
     with quick_directory() as base, LoopDrives(base, count=6) as made:
         yield made
@@ -202,6 +210,8 @@ def drives():
 @pytest.fixture
 def three_drives():
     """Three of them."""
+    from tests.kit.machines.loop_drives import LoopDrives
+
     require("drives")
     with quick_directory() as base, LoopDrives(base, count=3) as made:
         yield made

@@ -5,7 +5,8 @@
     .venv/bin/python -m tests.needs --check         fails unless this machine has everything that CI requires
 
 A test calls `require` with the name of a prerequisite and is skipped if it is missing. Nothing else in tests/ may skip.
-In CI a skip is a failure (see tests/tiers.py), unless its prerequisite is in `OPTIONAL_IN_CI`.
+In CI a skip is a failure (see tests/tiers.py), unless its prerequisite is in `OPTIONAL_IN_CI`, or is a feature that this
+operating system lacks. Linux has every such feature.
 This module runs before the environment exists, so it uses only the standard library.
 """
 
@@ -38,6 +39,7 @@ OTHER_TIERS = {
 current_tier = SYSTEM
 """The tier of the running test."""
 
+CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 ROOT = Path(__file__).resolve().parents[1]
 CLIENTS_BIN = ROOT / ".venv-clients" / "bin"
 CLIENTS_CACHE = (
@@ -58,6 +60,7 @@ EARLIER_MINIOS = {
     for release in ("2023.08", "2024.02", "2024.12")
 }
 ARM64_BIN = ROOT / ".tools/arm64/bin"
+WINE_STAMP = ROOT / ".tools/wine/stamp"
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
@@ -78,6 +81,15 @@ class Need:
     """The program that `make test-system` uses to fetch it."""
     tiers: tuple[str, ...] = (SYSTEM,)
     """The tiers whose tests may require it."""
+    is_platform_feature: bool = False
+
+
+def feature(untested: str, *platforms: str) -> Need:
+    """Return a prerequisite that Linux and the given platforms have, and that nobody can install."""
+    system = {"darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
+    cause = "" if sys.platform in {"linux", *platforms} else f"not available on {system}"
+    tiers = (CORE, FAST, SYSTEM)
+    return Need(untested, lambda: cause, "use Linux", tiers=tiers, is_platform_feature=True)
 
 
 def program(name: str) -> str:
@@ -207,6 +219,12 @@ SKIPPED = "not tested: "
 GET = "run `make client-programs`"
 GET_CONDA = f"{GET} (needs micromamba)"
 NEEDS = {
+    "fork-server": feature("the fork server"),
+    "several-directories": feature("stores with several directories"),
+    "workers": feature("worker processes"),
+    "fork": feature("forked processes", "darwin"),
+    "file-limit": feature("limits on open files", "darwin"),
+    "persistent-data": feature("persistent data", "darwin"),
     "clients": Need(
         "the AWS CLI, s3cmd and other Python clients",
         programs("aws", "s3cmd"),
@@ -359,6 +377,11 @@ NEEDS = {
         lambda: "" if ARM64_BIN.with_name("stamp").exists() else "the emulator is not installed",
         "run `make arm64` (needs Debian 12)",
     ),
+    "wine": Need(
+        "the test kit on Windows",
+        lambda: programs("wine")() or ("" if WINE_STAMP.exists() else "Python is not installed"),
+        "run `make wine` as root (needs Debian 12 and micromamba)",
+    ),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(
         "the Helm chart on a Kubernetes API server",
@@ -411,7 +434,16 @@ def require(name: str) -> None:
 
 def is_allowed_in_ci(skip_reason: str) -> bool:
     """Return whether a test was skipped for a prerequisite that CI may lack."""
-    return any(f"{SKIPPED}{NEEDS[name].untested}: " in skip_reason for name in OPTIONAL_IN_CI)
+    return is_for_other_platform(skip_reason) or _is_among(OPTIONAL_IN_CI, skip_reason)
+
+
+def is_for_other_platform(skip_reason: str) -> bool:
+    """Return whether a test was skipped for a feature that this operating system lacks."""
+    return _is_among((name for name in NEEDS if NEEDS[name].is_platform_feature), skip_reason)
+
+
+def _is_among(names: Iterable[str], skip_reason: str) -> bool:
+    return any(f"{SKIPPED}{NEEDS[name].untested}: " in skip_reason for name in names)
 
 
 def check() -> None:

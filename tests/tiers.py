@@ -5,6 +5,7 @@
 program outside `.venv`. `make test` runs the fast tests that `tests/core.py` lists, which get the marker `core`.
 
 In CI, a skipped or expected-to-fail test counts as a failure, unless `needs.OPTIONAL_IN_CI` lists its prerequisite.
+On macOS and Windows, the tests of features that only Linux has are skipped too, and the report names each one.
 """
 
 from __future__ import annotations
@@ -22,7 +23,6 @@ import pytest
 
 from tests import needs
 from tests.core import CORE_PATHS
-from tests.kit.machines.cluster_slots import CORES
 
 SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
 SYSTEM_TIER = "system and not extended"
@@ -61,6 +61,7 @@ def pytest_ignore_collect(collection_path, config):
     if not collection_path.match("test_*.py"):
         return None
     tier, path = config.option.markexpr, os.path.relpath(collection_path, config.rootpath)
+    path = path.replace(os.sep, "/")
     if tier == SYSTEM_TIER:
         return not declares_system_tests(collection_path) or None
     if tier == REST_OF_FAST_TIER:
@@ -82,7 +83,7 @@ def pytest_itemcollected(item):
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers():
     """One more than the cores, because tests often wait. Each worker imports all tests, so very many would not pay."""
-    return min(CORES + 1, WORKERS_MAX)
+    return min(needs.CORES + 1, WORKERS_MAX)
 
 
 @pytest.hookimpl(trylast=True)
@@ -164,3 +165,8 @@ def pytest_terminal_summary(terminalreporter):
             terminalreporter.section(f"not tested by `make {tier}`", red=True, bold=True)
             for line in lines:
                 terminalreporter.line(line)
+    if others := [report for report in skipped if needs.is_for_other_platform(report.longrepr[2])]:
+        terminalreporter.section("tests that do not apply to this operating system")
+        for report in sorted(others, key=lambda report: report.nodeid):
+            reason = report.longrepr[2].partition(needs.SKIPPED)[2].partition(":")[0]
+            terminalreporter.line(f"{report.nodeid} ({reason})")

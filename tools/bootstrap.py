@@ -1,5 +1,6 @@
 """Makes environments of this checkout from hashed lock files; needs Python 3.11 or later and nothing else.
 
+    python3 tools/bootstrap.py serve                .venv/           what `make run` needs
     python3 tools/bootstrap.py dev                  .venv/           everything to run, test and build
     python3 tools/bootstrap.py clients              .venv-clients/   clients of other people that tests drive
     python3 tools/bootstrap.py clients-boto3-1.34   .venv-clients-boto3-1.34/   and so on: clients that cannot
@@ -17,7 +18,7 @@ import subprocess
 import sys
 
 PYTHON_MIN = (3, 11)
-NEWER = ["python3.14", "python3.13", "python3.12", "python3.11"]
+NEWER = ["python3.15", "python3.14", "python3.13", "python3.12", "python3.11"]
 
 
 def starts(name):
@@ -36,7 +37,8 @@ def leave_old_python(arguments):
         os.execvp(found[0], [found[0], "-EsS"] + arguments)
     version = "%d.%d.%d" % sys.version_info[:3]
     wanted = found[0] if found else "python3.13"
-    first = "" if found else "install a newer one, then "
+    how = " (brew install python@3.13, or from python.org)" if sys.platform == "darwin" else ""
+    first = "" if found else "install a newer one%s, then " % how
     sys.exit(
         "setup: Python %s is too old, objstore needs 3.11 or later: %smake PYTHON=%s run"
         % (version, first, wanted)

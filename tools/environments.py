@@ -5,6 +5,9 @@ path. So a checkout that was moved or copied runs its own code, without being se
 
 A stamp, written last, has the digest of all that an environment is made of. Where it differs or is missing, the environment is
 made anew as a whole: an interrupted set-up leaves nothing behind that counts, and uv's cache keeps what was downloaded.
+
+`.venv` has two sizes. `serve` is the part of `dev.lock` that `make run` needs, because some development packages have no wheel for
+Intel Macs, musl or the newest Python. `dev` adds the rest in place, so a server that runs from it keeps its files.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import hashlib
 import json
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -34,7 +38,10 @@ STAMP = ".objstore-stamp"
 THIS_PYTHON = "--this-python"
 OF_DISTRIBUTION = "/usr/bin/python3"
 LOCKS = sorted(path.stem for path in (ROOT / "requirements").glob("*.lock"))
-PROFILES = [name for name in LOCKS if name not in {"run", "setup"}]
+PROFILES = ["serve", *(name for name in LOCKS if name not in {"run", "setup"})]
+SERVE_LOCKS = ("otel", "build")
+"""They name the packages of the profile `serve`: those of the container image, and the build backend."""
+FOR_EXAMPLES = {"boto3", "s3transfer"}
 
 
 def main(arguments: list[str]) -> int:
@@ -57,7 +64,7 @@ def main(arguments: list[str]) -> int:
 
 def make_environment(profile: str, *, is_python_given: bool = False) -> None:
     """Make one environment, unless its stamp says that it is made already."""
-    folder = ROOT / (".venv" if profile == "dev" else f".venv-{profile}")
+    folder = ROOT / (".venv" if profile in {"serve", "dev"} else f".venv-{profile}")
     wanted = sys.executable if is_python_given else None
     if is_made(folder, profile, wanted):
         return
@@ -68,8 +75,13 @@ def make_environment(profile: str, *, is_python_given: bool = False) -> None:
         from uv_program import Uv  # noqa: PLC0415 - most calls end above, and would load it for nothing
 
         uv = Uv()
-        say(f"creating {folder.name} from requirements/{profile}.lock with {interpreter}")
-        build(uv, folder, profile, interpreter)
+        if profile == "dev" and is_made(folder, "serve", wanted):
+            say(f"adding the development packages to {folder.name}")
+            (folder / STAMP).unlink()
+            install(uv, folder, profile)
+        else:
+            say(f"creating {folder.name} from {lock_of(profile)} with {interpreter}")
+            build(uv, folder, profile, interpreter)
         (folder / STAMP).write_text(digest(folder, profile), encoding="ascii")
 
 
@@ -80,15 +92,10 @@ def build(uv: Uv, folder: Path, profile: str, interpreter: str) -> None:
         interpreter = os.path.realpath(interpreter)
     empty(folder)
     uv.run(failed, "venv", "--relocatable", "--python", interpreter, folder)
-    python = folder / "bin" / "python"
-    lock = ROOT / "requirements" / f"{profile}.lock"
-    options = ["--require-hashes", "--python", str(python)]
-    if os.environ.get("PYTHONDONTWRITEBYTECODE"):
-        # Otherwise Python compiles and caches only the modules that are imported, which is much less work.
-        options.append("--compile-bytecode")
-    uv.run(failed, "pip", "sync", *options, lock)
-    if profile != "dev":
+    install(uv, folder, profile)
+    if profile not in {"serve", "dev"}:
         return
+    python = folder / "bin" / "python"
     options = ["--no-deps", "--no-build-isolation", "--python", str(python)]
     # As a dot: uv reads marks like `;` in the name of a folder as its own.
     uv.run(failed, "pip", "install", *options, "--editable", ".")
@@ -96,6 +103,40 @@ def build(uv: Uv, folder: Path, profile: str, interpreter: str) -> None:
         link.write_text("../../../..\n", encoding="ascii")
     # Where PYTHONDONTWRITEBYTECODE is set, as in many containers, each start would compile the whole package again.
     subprocess.run([python, "-m", "compileall", "-q", "objstore"], cwd=ROOT, check=False)
+
+
+def install(uv: Uv, folder: Path, profile: str) -> None:
+    """Install the locked packages that an environment lacks."""
+    lock = folder / "requirements.txt"
+    lock.write_text(requirements(profile), encoding="utf-8")
+    options = ["--require-hashes", "--no-deps", "--python", str(folder / "bin" / "python")]
+    if os.environ.get("PYTHONDONTWRITEBYTECODE"):
+        # Otherwise Python compiles and caches only the modules that are imported, which is much less work.
+        options.append("--compile-bytecode")
+    uv.run(
+        f"{folder.name} cannot be created", "pip", "install", *options, "-r", lock.relative_to(ROOT)
+    )
+
+
+def lock_of(profile: str) -> str:
+    return f"requirements/{'dev' if profile == 'serve' else profile}.lock"
+
+
+def requirements(profile: str) -> str:
+    """Return the entries of a profile's lock file that it installs, with their markers and hashes."""
+    text = (ROOT / lock_of(profile)).read_text(encoding="utf-8")
+    if profile != "serve":
+        return text
+    names = FOR_EXAMPLES.union(*(dict(_entries(requirements(other))) for other in SERVE_LOCKS))
+    if sys.platform == "linux" and platform.libc_ver()[0] != "glibc":
+        names.discard(
+            "aiokafka"
+        )  # It has no wheel for musl. The server names the extra when a target needs it.
+    return "".join(entry for name, entry in _entries(text) if name in names)
+
+
+def _entries(lock: str) -> list[tuple[str, str]]:
+    return [(found[1], found[0]) for found in re.finditer(r"(?m)^([\w.-]+)==.*\n(?: .*\n)*", lock)]
 
 
 def empty(folder: Path) -> None:
@@ -118,7 +159,8 @@ def is_made(folder: Path, profile: str, interpreter: str | None) -> bool:
         stamp = (folder / STAMP).read_text(encoding="ascii")
     except FileNotFoundError:
         return False
-    return os.access(python, os.X_OK) and stamp == digest(folder, profile)
+    enough = (profile, "dev") if profile == "serve" else (profile,)
+    return os.access(python, os.X_OK) and any(stamp == digest(folder, one) for one in enough)
 
 
 def digest(folder: Path, profile: str) -> str:
@@ -127,8 +169,7 @@ def digest(folder: Path, profile: str) -> str:
     machine = [sysconfig.get_platform(), platform.libc_ver()[0]]
     interpreter = os.path.realpath(folder / "bin" / "python")
     seen = hashlib.sha256(json.dumps([machine, interpreter, project]).encode())
-    for file in (ROOT / "requirements" / f"{profile}.lock", Path(__file__)):
-        seen.update(file.read_bytes())
+    seen.update(requirements(profile).encode() + Path(__file__).read_bytes())
     return seen.hexdigest()
 
 

@@ -56,7 +56,7 @@ MADE_WITH = (
 APT_SETTINGS = ("Acquire::http", "Acquire::https", "Acquire::Check-Valid-Until")
 """Settings of this machine's apt that a machine needs to reach the same sources."""
 COMMANDS = {
-    "run": (["make", "setup"], ["python3", "tools/first_steps.py"]),
+    "run": (["make", "setup-run"], ["python3", "tools/first_steps.py"]),
     "test": (["make", "setup"], ["make", "test"]),
 }
 """For each command of the README: what fetches all that it needs, and what runs it."""

@@ -1,4 +1,4 @@
-# The checks of every change. Each `run` step calls make targets, so that you can repeat it on your machine.
+# The checks of every change. Each `run` step calls make targets, so that you can repeat it on your machine. Windows has no make.
 name: ci
 
 on:
@@ -59,9 +59,12 @@ jobs:
       - run: make test-fast smoke
 
   macos:
-    # Only the test kit is meant to work on macOS.
-    runs-on: macos-15
-    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
         with:
@@ -69,7 +72,29 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
+      - run: make first-steps
+      - run: make test
       - run: make test-kit
+
+  windows:
+    # The job `check` and the extended workflow run the same tests under Wine.
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"]
+    runs-on: windows-2025
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install --require-hashes --no-deps -r requirements/dev.lock
+      - run: python -m pip install --no-deps --no-build-isolation --editable .
+      - run: python -m pytest tests/e2e/windows_smoke.py
+      - run: python -m pytest -m "not system" tests/unit/testing
 
   docker:
     # The deployment tests of the job `check` use Podman.

@@ -16,11 +16,10 @@ import apsw
 import pytest
 
 from objstore.model.errors import ObjstoreError
-from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.operator_history import History, Wrong, make_steps
 from tests.kit.machines.places import filesystems, folders
-from tests.kit.machines.tuning import tune
+from tests.kit.machines.tuning import import_product, tune
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 

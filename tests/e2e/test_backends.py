@@ -9,6 +9,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tempfile
 from base64 import b64encode
 from collections import Counter
@@ -48,6 +49,8 @@ from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import extended
 
+IS_LINUX = sys.platform == "linux"
+"""macOS has one backend, one process, and no filesystem in memory."""
 PARTITIONS = 32
 """Of a replicated catalog here: as many as the bucket `spread` needs."""
 TUNED = few_partitions(PARTITIONS) | FEW_FOLDERS | BUSY_MACHINE
@@ -160,7 +163,10 @@ The bucket `spread` has 32 partitions in every backend, as after a cluster resto
     params=["single", "multidrive", pytest.param("cluster", marks=pytest.mark.system(long=True))]
 )
 def backend(request):
-    require("tmpfs")
+    if IS_LINUX:
+        require("tmpfs")
+    if request.param != "single":
+        require("several-directories")
     if request.param == "cluster":
         require("large-tmpfs")
         require("etcd")
@@ -174,15 +180,17 @@ def code(tmp_path):
     return tmp_path
 
 
-@pytest.mark.parametrize("workers", [extended(1), 2])
+@pytest.mark.parametrize("workers", [extended(1) if IS_LINUX else 1, 2])
 def test_backend(backend, workers, code):
     """The checks share one deployment, because its start takes most of the time."""
+    if workers > 1:
+        require("workers")
     nodes, drives = BACKENDS[backend]
     options = ["--workers", str(workers), "--sweep-every-s", "1", "--trash-retention-s", "2"]
     options += ["--lifecycle-day-s", "5"]  # The jobs then poll twice a second.
     options += ["--website-domain", DOMAIN, "--access-log-flush-s", "0.2"]
     with (
-        tempfile.TemporaryDirectory(dir=TMPFS) as folder,
+        tempfile.TemporaryDirectory(dir=TMPFS if IS_LINUX else None) as folder,
         MixedCluster(Path(folder), nodes=nodes, drives=drives, tuned=TUNED) as store,
     ):
         store.start_all(code, options)
@@ -263,8 +271,9 @@ def check_warnings(store, workers):
     for node in store.nodes:
         wait_until(lambda node=node: "Durability" in store.log(node), "the banner")
         log = store.log(node)
-        assert "data_will_not_last" in log
-        assert all(f"TEMPORARY     {path} is in memory" in log for path in store.directories(node))
+        assert ("data_will_not_last" in log) == IS_LINUX
+        for path in store.directories(node):
+            assert (f"TEMPORARY     {path} is in memory" in log) == IS_LINUX
         assert ("2 processes serve S3" in log) == (workers == 2)
         health = json.loads(http_get(f"{store.url(node)}/_/health/cluster"))
         assert (health["drives"], health["drives_offline"]) == (len(store.directories(node)), 0)

@@ -14,9 +14,8 @@ import structlog
 from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.stateful import run_state_machine_as_test
 
-from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
-from tests.kit.machines.tuning import tune
+from tests.kit.machines.tuning import import_product, tune
 from tests.kit.s3_twin.arena import quick_directory
 from tests.model.client import ROOT, SECRET, USER
 from tests.model.clock import MovedClock

@@ -1,4 +1,4 @@
-"""The hosted workflows only call make targets, and get no more than read access. `make actionlint` checks their syntax."""
+"""The hosted workflows only call make targets (on Windows, pip and pytest), and get no more than read access. `make actionlint` checks their syntax."""
 
 from __future__ import annotations
 
@@ -20,9 +20,13 @@ def test_workflow_only_calls_make_targets_with_read_access(path) -> None:
     assert workflow["permissions"] == {"contents": "read"}
     assert [name for name, job in workflow["jobs"].items() if "permissions" in job] == []
     steps = [step for job in workflow["jobs"].values() for step in job.get("steps", ())]
-    commands = [step["run"] for step in steps if "run" in step]
+    jobs = [job for job in workflow["jobs"].values() if "steps" in job]
+    commands = [(job["runs-on"], s["run"]) for job in jobs for s in job["steps"] if "run" in s]
     assert commands
-    for command in commands:
+    for runner, command in commands:
+        if runner.startswith("windows"):
+            assert re.fullmatch(r"python -m (pip|pytest) .+", command)
+            continue
         call = MAKE_CALL.fullmatch(command)
         assert call, f"move this into the Makefile: {command}"
         assert set(call[1].split()) <= targets

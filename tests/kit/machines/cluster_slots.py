@@ -14,12 +14,9 @@ from pathlib import Path
 from typing import IO, Final
 
 from tests.kit.waiting import wait_until
+from tests.needs import CORES
 
-__all__ = ["CORES", "Slots", "cluster_slot"]
-
-CORES: Final = (
-    len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-)
+__all__ = ["Slots", "cluster_slot"]
 
 
 class Slots:

@@ -7,6 +7,7 @@
 This is the fork server of `objstore.testing` with another program in the forks. A fork has its own process, session, command
 line, environment and log, and runs the product from its entry point on. It cannot test interpreter startup, such as signals
 during imports or lazy imports. The fork server exits with the test run, which kills the forks that still run.
+macOS has no fork server, so there each run is a new interpreter.
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ import gc
 import importlib
 import json
 import os
-import pkgutil
 import shlex
 import shutil
 import signal
@@ -28,24 +28,23 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-import objstore
 from objstore.testing import forks
-from objstore.testing.forks import ForkedProcess, fork_from
+from objstore.testing.forks import ServerProcess, fork_from
 from objstore.testing.process.fork_server import ForkServer
 from objstore.testing.program import inherited_environment
-from tests.kit.machines.tuning import TUNED, index_modules, tune
+from tests.kit.machines.tuning import TUNED, import_product, index_modules, tune
 from tests.kit.waiting import TIMEOUT_S
 
-__all__ = ["command_proxy", "fork_program", "import_product", "run_program"]
+__all__ = ["command_proxy", "fork_program", "run_program"]
 
 _ROOT: Final = Path(__file__).resolve().parents[3]
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # prctl(2)
-_LIBRARIES: Final = ("encodings.ascii", "encodings.idna", "uvicorn.lifespan.off")
+_HAS_FORK_SERVER: Final = sys.platform == "linux"
+_NEW_INTERPRETER: Final = (sys.executable, "-EP", "-m", __name__)
 _exit_codes: list[int] = []
 
 
@@ -56,7 +55,7 @@ def fork_program(
     *,
     preload: Path | None = None,
     **options: Any,
-) -> ForkedProcess:
+) -> ServerProcess:
     """Start `objstore-node` with its output appended to `log`. `preload` is a library to load before the C library;
     the fork calls its function `read_environment` if it has one.
 
@@ -65,10 +64,15 @@ def fork_program(
     runs before the program.
     """
     launch, launch_environment = _launch(preload)
+    arguments = [json.dumps(options), *map(str, words)]
     with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
+        if not _HAS_FORK_SERVER:
+            streams: dict[str, Any] = {"stdin": nothing, "stdout": output, "stderr": output}
+            command = [*_NEW_INTERPRETER, *arguments]
+            return subprocess.Popen(command, env=environment, start_new_session=True, **streams)
         return fork_from(
             launch,
-            [json.dumps(options), *map(str, words)],
+            arguments,
             environment,
             (nothing.fileno(), output.fileno()),
             launch_environment=launch_environment,
@@ -98,20 +102,22 @@ def command_proxy() -> Path:
 
     Use it for commands that run to their end. It cannot receive signals for them, or pass on a user, limits or namespaces.
     """
+    if not _HAS_FORK_SERVER:
+        return _install_proxy(*_NEW_INTERPRETER, "{}")
     launch, environment = _launch(None)
     name = forks._name(launch)
     connection = forks._connected(name, launch, environment)
     if forks._kept.setdefault(name, connection) is not connection:
         connection.close()  # An earlier one keeps the fork server alive.
-    return _install_proxy(name.removeprefix("\0"))
+    script = str(Path(__file__).with_name("command_proxy.py"))
+    return _install_proxy(sys.executable, "-IS", script, name.removeprefix("\0"))
 
 
 @cache
-def _install_proxy(socket_name: str) -> Path:
+def _install_proxy(*words: str) -> Path:
     (_ROOT / "build").mkdir(exist_ok=True)  # TMPDIR may forbid programs, or belong to one test.
     program = Path(tempfile.mkdtemp(prefix="proxy-", dir=_ROOT / "build"), "objstore-node")
     atexit.register(shutil.rmtree, program.parent, ignore_errors=True)
-    words = [sys.executable, "-IS", str(Path(__file__).with_name("command_proxy.py")), socket_name]
     program.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
     program.chmod(0o755)
     return program
@@ -121,17 +127,6 @@ def _launch(preload: Path | None) -> tuple[list[str], dict[str, str]]:
     """Return the command line and the environment of a fork server."""
     own = {"PYTHONPATH": str(_ROOT)} | ({"LD_PRELOAD": str(preload)} if preload else {})
     return [sys.executable, "-P", "-m", __name__, str(preload)], inherited_environment() | own
-
-
-@cache
-def import_product() -> None:
-    """Import every module of the product."""
-    for name in _LIBRARIES:
-        importlib.import_module(name)
-    for module in pkgutil.walk_packages(objstore.__path__, "objstore."):
-        if not module.name.startswith("objstore.testing") and "__main__" not in module.name:
-            with suppress(ImportError):  # It needs an optional library.
-                importlib.import_module(module.name)
 
 
 def _prepare_fork(
@@ -145,7 +140,6 @@ def _prepare_fork(
         os.umask(proxy_umask)
         _attach_to_proxy()
     libraries = ctypes.CDLL(None)
-    prctl = libraries.prctl
     if hasattr(libraries, "read_environment"):
         libraries.read_environment()
     if stderr:
@@ -155,8 +149,10 @@ def _prepare_fork(
         os.setgroups([])
         os.setresgid(user, user, user)
         os.setresuid(user, user, user)
-        prctl(_PR_SET_DUMPABLE, 1)  # As after `exec`. Otherwise /proc/self would belong to root.
-    prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        # As after `exec`. Otherwise /proc/self would belong to root.
+        libraries.prctl(_PR_SET_DUMPABLE, 1)
+    if _HAS_FORK_SERVER:
+        libraries.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if clock_offset_s:
         real_time_ns = time.time_ns
         time.time_ns = lambda: real_time_ns() + clock_offset_s * 10**9
@@ -166,6 +162,7 @@ def _prepare_fork(
         sys.modules.pop(script.stem, None)
         importlib.import_module(script.stem)
     if tuned:
+        import_product()  # A module that was imported later would miss the overrides.
         tune({**tuned, "objstore.server.workers.supervisor.PROGRAM": tune.__module__})
         os.environ[TUNED] = json.dumps(tuned)
         os.environ["PYTHONPATH"] = os.pathsep.join([*paths, str(_ROOT)])
@@ -190,8 +187,8 @@ def _skip_teardown() -> None:
         os._exit(_exit_codes[0])
 
 
-def _main() -> None:
-    atexit.register(_skip_teardown)
+def _wait_for_fork() -> list[str]:
+    """Serve as the fork server, and return the arguments in each fork."""
     gc.disable()
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     import_product()
@@ -200,7 +197,12 @@ def _main() -> None:
     gc.freeze()  # Otherwise each fork would scan, and thereby copy, all objects of the imports.
     gc.enable()
     os.chdir("/")  # A drive that a test has mounted must not stay busy.
-    options, *words = ForkServer(socket.socket(fileno=os.dup(0))).wait_for_launch()
+    return ForkServer(socket.socket(fileno=os.dup(0))).wait_for_launch()
+
+
+def _main() -> None:
+    atexit.register(_skip_teardown)
+    options, *words = _wait_for_fork() if _HAS_FORK_SERVER else sys.argv[1:]
     _prepare_fork(**json.loads(options))
     sys.argv = ["objstore-node", *words]
     try:

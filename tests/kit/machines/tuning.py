@@ -6,17 +6,21 @@ Run as a module, this is the entry point of worker processes: they get the overr
 from __future__ import annotations
 
 import gc
+import importlib
 import json
 import os
 import pkgutil
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import cache
 from types import ModuleType
 from typing import Any, Final
 
+import objstore
 from objstore import timeouts
 
-__all__ = ["BUSY_MACHINE", "TUNED", "index_modules", "tune", "with_timeouts"]
+__all__ = ["BUSY_MACHINE", "TUNED", "import_product", "index_modules", "tune", "with_timeouts"]
 
 TUNED: Final = "TUNED_CONSTANTS"
 """The environment variable that passes the overrides to worker processes."""
@@ -24,6 +28,7 @@ _TIMEOUT: Final = "timeout:"
 _FACTOR_MAX: Final = 20
 _REQUEST_DEADLINES: Final = ("commit_s", "retry_s")
 """They only end a request, so a longer one hides no failure from the product."""
+_LIBRARIES: Final = ("encodings.ascii", "encodings.idna", "uvicorn.lifespan.off")
 _modules_by_global: Final[dict[str, list[ModuleType]]] = {}
 
 
@@ -58,6 +63,17 @@ def tune(constants: Mapping[str, Any], assign: Callable[[Any, str, Any], None] =
         assign(scope, name, value)
 
 
+@cache
+def import_product() -> None:
+    """Import every module of the product."""
+    for name in _LIBRARIES:
+        importlib.import_module(name)
+    for module in pkgutil.walk_packages(objstore.__path__, "objstore."):
+        if not module.name.startswith("objstore.testing") and "__main__" not in module.name:
+            with suppress(ImportError):  # It needs an optional library.
+                importlib.import_module(module.name)
+
+
 def index_modules() -> None:
     """Spare `tune` its search of all modules, which makes a fork copy their memory. The whole product must be imported."""
     for module in _product_modules():
@@ -73,7 +89,7 @@ if __name__ == "__main__":
     # `main` does the same to shorten its imports, but the overrides need those imports first.
     gc.disable()
     sys.modules["rich"] = None  # type: ignore[assignment]  # makes its import fail
-    import objstore.metadata.workers.serving_board  # noqa: F401 - its memory layout must be that of the main process
+    import objstore.metadata.workers.serving_board
     from objstore.server.workers.entry import main
 
     tune(json.loads(os.environ[TUNED]))

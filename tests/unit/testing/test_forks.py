@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import select
 import socket
 import subprocess
@@ -17,6 +16,7 @@ import pytest
 
 from objstore.testing import forks
 from objstore.testing.server import S3Server, ServerFailed
+from tests.needs import require
 
 DEADLINE_S = 300
 RUN = "PYTEST_XDIST_TESTRUNUID"
@@ -32,6 +32,11 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 def parent_of(pid):
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+
+
+@pytest.fixture(autouse=True)
+def _linux():
+    require("fork-server")
 
 
 @pytest.fixture
@@ -122,6 +127,8 @@ def test_a_process_that_knows_of_its_server_waits_for_none(monkeypatch):
 
 def test_limits_are_those_of_the_process_that_starts_it(run_of_workers):
     """A test of what happens when files run out must not get the server of an earlier one, which may open more."""
+    import resource
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     parents = []
     for files_count in (soft, 1_024):

@@ -11,6 +11,7 @@ import boto3
 from objstore.testing import ports
 from objstore.testing.ports import free_port, give_back
 from objstore.testing.server import S3Server
+from tests.needs import require
 
 
 def test_clients_of_an_earlier_server_find_the_next_one():
@@ -44,6 +45,7 @@ def test_another_process_does_not_choose_a_port_whose_server_has_not_started(mon
 
 
 def test_reservations_are_bounded_and_end_without_a_warning():
+    require("file-limit")
     script = """
 import resource
 from objstore.testing import ports

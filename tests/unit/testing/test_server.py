@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from functools import partial
@@ -14,14 +13,8 @@ from typing import ClassVar
 import pytest
 
 from objstore.testing.server import S3Server, ServerFailed
-
-
-def is_running(pid):
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
+from tests.kit.machines.liveness import is_running
+from tests.needs import require
 
 
 def test_server_lives_for_a_block_and_leaves_nothing():
@@ -71,6 +64,7 @@ def test_a_server_that_never_ran_leaves_nothing():
 
 def test_a_process_may_be_started_by_python_code(monkeypatch):
     """As gevent does: what runs in each forked child runs there, too, before it becomes the server."""
+    require("fork")
     popen = partial(subprocess.Popen, preexec_fn=lambda: None)
     monkeypatch.setattr(subprocess, "Popen", popen)
     with S3Server() as server:

@@ -15,7 +15,7 @@ case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 """
 INSTALLATION = ("setup", "client-programs", "clients", "etcd")
 BEFORE_TESTS = (*INSTALLATION, "test-bytecode", "gates", "docs-site", "smoke")
-BESIDE_FAST_TESTS = ("fresh-machines", "test-images", "etcd-versions")
+BESIDE_FAST_TESTS = ("fresh-machines", "test-images", "wine", "etcd-versions")
 BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, *BESIDE_FAST_TESTS, "test", "test-fast", "needs-check")
 STEPS = (*BEFORE_SYSTEM_TESTS, "test-system")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from pathlib import Path
 from typing import ClassVar
@@ -36,8 +37,9 @@ def checkout(tmp_path, monkeypatch) -> Path:
     import uv_program
 
     (tmp_path / "requirements").mkdir()
-    for name in ("dev", "clients"):
+    for name in ("clients", "otel", "build"):
         (tmp_path / "requirements" / f"{name}.lock").touch()
+    (tmp_path / "requirements" / "dev.lock").write_text("boto3==1\nmypy==2\n", encoding="ascii")
     (tmp_path / "pyproject.toml").write_text("[project]\n[tool]\n", encoding="ascii")
     (tmp_path / "objstore").mkdir()
     monkeypatch.setattr(environments, "ROOT", tmp_path)
@@ -58,6 +60,35 @@ def test_an_environment_is_made_once_and_again_when_its_lock_changes(checkout) -
     (checkout / "requirements" / "clients.lock").write_text("a==2", encoding="ascii")
     environments.make_environment("clients")
     assert len(RecordedUv.commands) == 4
+
+
+def test_development_packages_are_added_without_disturbing_a_running_server(checkout) -> None:
+    import environments
+
+    installed = checkout / ".venv/requirements.txt"
+    environments.make_environment("serve")
+    assert installed.read_text() == "boto3==1\n"
+    (in_use := checkout / ".venv/in-use").touch()
+    environments.make_environment("dev")
+    assert installed.read_text() == "boto3==1\nmypy==2\n"
+    assert in_use.exists()
+    RecordedUv.commands.clear()
+    environments.make_environment("serve")
+    assert RecordedUv.commands == []
+
+
+def test_the_packages_for_serving_are_complete_and_hashed() -> None:
+    import environments
+
+    entries = environments._entries(environments.requirements("serve"))
+    names = {name for name, _ in entries}
+    assert {"boto3", "hatchling", "ldap3", "uvicorn"} <= names
+    assert not names & {"argon2-cffi-bindings", "pyiceberg", "pytest"}
+    assert all("--hash=sha256:" in entry for _, entry in entries)
+    for name, entry in environments._entries(environments.requirements("dev")):
+        users = set(re.findall(r"(?m)^ +#(?: via)? +([\w-]+)$", entry))
+        is_for_windows = "win32" in entry.partition("\n")[0]
+        assert name in names or is_for_windows or not users & names, f"{users} need {name}"
 
 
 def test_activated_environment_is_rebuilt_with_its_base_interpreter(checkout, monkeypatch) -> None:

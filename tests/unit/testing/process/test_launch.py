@@ -8,7 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.kit.machines.liveness import is_running
 from tests.kit.waiting import wait_until
+from tests.needs import require
 
 LATE = (
     "http.client",
@@ -46,15 +48,6 @@ with server:  # starts a second time
 """
 
 
-def is_running(pid):
-    """Return whether a process exists and is no zombie. In a container, orphans may never be reaped."""
-    try:
-        os.kill(pid, 0)
-        return sys.platform != "linux" or ") Z " not in Path(f"/proc/{pid}/stat").read_text()
-    except (ProcessLookupError, FileNotFoundError):
-        return False
-
-
 def test_server_serves_its_owner_and_ends_with_him(tmp_path, closed_address):
     """A killed pytest must leave neither a process nor a file, and a forked child must not take the server from its parent,
     nor leave a bucket on it.
@@ -62,6 +55,7 @@ def test_server_serves_its_owner_and_ends_with_him(tmp_path, closed_address):
     The owner's shell is not made for servers: few files may be open, it names a proxy, and a folder with a file that is named
     like a module of Python.
     """
+    require("fork")
     (tmp_path / "secrets.py").write_text('DATABASE_PASSWORD = "x"\n')
     shell = {
         "http_proxy": f"http://{closed_address}",
