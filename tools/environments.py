@@ -6,8 +6,8 @@ path. So a checkout that was moved or copied runs its own code, without being se
 A stamp, written last, has the digest of all that an environment is made of. Where it differs or is missing, the environment is
 made anew as a whole: an interrupted set-up leaves nothing behind that counts, and uv's cache keeps what was downloaded.
 
-`.venv` has two sizes. `serve` is the part of `dev.lock` that `make run` needs, because some development packages have no wheel for
-Intel Macs, musl or the newest Python. `dev` adds the rest in place, so a server that runs from it keeps its files.
+`.venv` has two sizes. `serve` is the part of `dev.lock` that `make run` needs, because some development packages have no wheel
+for Intel Macs, musl or the newest Python. `dev` adds the rest in place, so a server that runs from it keeps its files.
 """
 
 from __future__ import annotations

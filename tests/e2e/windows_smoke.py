@@ -1,4 +1,4 @@
-"""The first steps on Windows. pytest collects this file only by name: test_windows.py does that under Wine, and the workflow on Windows."""
+"""The first steps on Windows. This file is collected only by name: by test_windows.py under Wine, and by the hosted workflow."""
 
 from __future__ import annotations
 

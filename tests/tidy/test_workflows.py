@@ -1,4 +1,7 @@
-"""The hosted workflows only call make targets (on Windows, pip and pytest), and get no more than read access. `make actionlint` checks their syntax."""
+"""The hosted workflows only call make targets (on Windows, pip and pytest), and get no more than read access.
+
+`make actionlint` checks their syntax.
+"""
 
 from __future__ import annotations
 
