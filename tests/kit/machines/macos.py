@@ -114,7 +114,7 @@ def _hide_c_functions() -> None:
             raise AttributeError(f"macOS has no {name}")
         return find(library, name)
 
-    ctypes.CDLL.__getitem__ = find_unless_linux  # type: ignore[assignment,method-assign]  # the purpose of this module
+    ctypes.CDLL.__getitem__ = find_unless_linux  # type: ignore[method-assign]  # the purpose of this module
 
 
 def _refuse_linux_paths(event: str, arguments: tuple[Any, ...]) -> None:

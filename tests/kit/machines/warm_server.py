@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
-from objstore.testing.forks import ForkedProcess
+from objstore.testing.forks import ServerProcess
 from objstore.testing.server import S3Server, ServerFailed
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.fork_server import fork_program
@@ -74,7 +74,7 @@ class WarmServer(S3Server):
                 raise
         return self
 
-    def _is_ready(self, notifications: socket.socket, process: ForkedProcess) -> bool:
+    def _is_ready(self, notifications: socket.socket, process: ServerProcess) -> bool:
         """Wait briefly for the readiness message that the server would send to systemd."""
         if select.select([notifications], [], [], 0.02)[0]:
             return b"READY=1" in notifications.recv(MESSAGE_BYTES)

@@ -41,8 +41,8 @@ import json, os, sys
 
 def test_is_killed(s3_server, s3_client, s3_bucket):
     s3_client.put_object(Bucket=s3_bucket, Key="k", Body=bytes(30_000_000))
-    download = s3_client.get_object(Bucket=s3_bucket, Key="k")["Body"]
     s3_server.snapshot()
+    download = s3_client.get_object(Bucket=s3_bucket, Key="k")["Body"]
     print("running", json.dumps([os.getpid(), s3_server.pid, str(s3_server.log_path)]), flush=True)
     sys.stdin.readline()
 """
