@@ -64,7 +64,8 @@ WINE_STAMP = ROOT / ".tools/wine/stamp"
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
-MOUNTING = ("unshare", "--mount", *(() if os.geteuid() == 0 else ("--map-root-user",)))
+IS_ROOT = hasattr(os, "geteuid") and os.geteuid() == 0
+MOUNTING = ("unshare", "--mount", *(() if IS_ROOT else ("--map-root-user",)))
 """The prefix that runs a command in a private mount namespace."""
 
 
@@ -190,7 +191,7 @@ def _why_no_mounts() -> str:
 
 
 def _why_no_bindfs() -> str:
-    usable = os.geteuid() == 0 and os.access("/dev/fuse", os.R_OK | os.W_OK)
+    usable = IS_ROOT and os.access("/dev/fuse", os.R_OK | os.W_OK)
     return programs("bindfs", "setpriv")() or ("" if usable else "no root access to /dev/fuse")
 
 
@@ -205,7 +206,7 @@ def _why_no_mc() -> str:
 
 def _why_no_containers() -> str:
     missing = programs("buildah", "podman", "runc", "mmdebstrap", "bwrap")()
-    return missing or ("" if os.geteuid() == 0 else "not running as root")
+    return missing or ("" if IS_ROOT else "not running as root")
 
 
 def _why_no_mounting() -> str:

@@ -46,8 +46,8 @@ SETTINGS = {
     "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
     "LC_ALL": "C.UTF-8",  # the encoding of file names; Python still gets code page 1252
 }
-HIDDEN = ("DISPLAY", "WAYLAND_DISPLAY", "HOME", "TMPDIR", "VIRTUAL_ENV")
-"""Variables that Windows does not have."""
+HIDDEN = ("DISPLAY", "WAYLAND_DISPLAY", "HOME", "TMPDIR", "VIRTUAL_ENV", "PYTHONDONTWRITEBYTECODE")
+"""Variables that Windows does not have, and one that would make every start slow."""
 RANDOM_BYTES = """
 #include <windows.h>
 #include <ntsecapi.h>
@@ -165,6 +165,8 @@ def run(command: list[str | Path]) -> int:
     """Run a Windows program without input, and copy both of its outputs to ours. Wine cannot hand it a regular file."""
     environment = {name: value for name, value in os.environ.items() if name not in HIDDEN}
     environment["WINEPATH"] = in_wine(Path(command[0]).parent)
+    # pytest's cached bytecode contains the paths of the system that wrote it.
+    environment["PYTHONPYCACHEPREFIX"] = in_wine(CACHE / "wine-bytecode")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as copier, session() as settings:
         streams = {"stdin": subprocess.DEVNULL, "stdout": copier.stdin, "stderr": copier.stdin}
         return subprocess.call(["wine", *command], env=environment | settings, **streams)

@@ -6,10 +6,10 @@ import json
 
 import pytest
 
+from objstore import machine
 from objstore.testing.buckets import lasting_bucket
 from objstore.testing.raw_client import RawCall, RawClient
 from objstore.testing.server import S3Server
-from tests.kit.machines.liveness import kill
 
 
 @pytest.fixture
@@ -57,6 +57,6 @@ def test_a_bucket_of_somebody_else_is_not_taken(s3_server):
 def test_a_server_that_died_first_is_no_trouble(own_server):
     """A test of what happens then must fail for that, and not for the bucket that cannot be removed any more."""
     with own_server.bucket():
-        kill(own_server.pid)
+        machine.kill_process(own_server.pid)
         assert own_server._process.wait() != 0
     assert own_server.has_ended

@@ -16,8 +16,9 @@ from boto3.s3.transfer import TransferConfig
 from botocore.config import Config
 from botocore.exceptions import ClientError, ConnectionClosedError, ResponseStreamingError
 
+from objstore import machine
 from objstore.testing import S3Server
-from tests.kit.machines.liveness import is_running, kill
+from tests.kit.machines.liveness import is_running
 from tests.kit.waiting import wait_until
 
 MIB = 1 << 20
@@ -210,6 +211,6 @@ def test_a_killed_pytest_leaves_no_process_and_no_folder(tmp_path):
         pytest_pid, server_pid, log = json.loads(line.removeprefix(b"running "))
         assert is_running(server_pid)
         assert Path(log).is_relative_to(temporary)
-        kill(pytest_pid)
+        machine.kill_process(pytest_pid)
     wait_until(lambda: not is_running(server_pid), "the end of the server")
     wait_until(lambda: not any(temporary.iterdir()), lambda: str([*temporary.rglob("*")]))

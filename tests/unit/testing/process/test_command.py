@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import gc
-import resource
+import os
 from types import SimpleNamespace
 
+from objstore import machine
 from objstore.config.settings import build_settings
-from objstore.drives import file_limit
 from objstore.testing.process import command
 from objstore.testing.process.command import with_connection_limit
 
 
 def test_few_files_are_enough_for_tests(monkeypatch):
     """Containers and batch jobs may open 1,024: nobody who tests knows about `connections_max`. What was asked for stays."""
-    monkeypatch.setattr(file_limit.resource, "getrlimit", lambda _: (1_024, 1_024))
+    monkeypatch.setattr(machine, "highest_open_files_limit", lambda: 1_024)
     assert 500 < with_connection_limit(build_settings({})).listen.connections_max < 1_024
     assert with_connection_limit(build_settings({"connections_max": 9})).listen.connections_max == 9
-    monkeypatch.setattr(file_limit.resource, "getrlimit", lambda _: (0, resource.RLIM_INFINITY))
+    monkeypatch.setattr(machine, "highest_open_files_limit", lambda: 1 << 20)
     assert with_connection_limit(build_settings({})) == build_settings({})
 
 
@@ -43,4 +43,4 @@ def test_memory_is_collected_once_the_server_is_ready(monkeypatch):
     monkeypatch.setattr(command, "product", product)
     monkeypatch.setattr(command, "run_node", run_node)
     command.run(SimpleNamespace(send=lambda **message: told.append(message)))
-    assert told == ["ready", {"ready": True}, True]
+    assert told == ["ready", {"ready": True, "pid": os.getpid()}, True]
