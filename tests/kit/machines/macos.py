@@ -84,6 +84,7 @@ def imitate() -> None:
             del members[member]
     selectors = vars(sys.modules["selectors"])
     selectors["DefaultSelector"] = selectors["PollSelector"]
+    vars(tempfile).update(_O_TMPFILE_WORKS=False)
     vars(sys).update(platform="darwin")
     vars(platform).update(system=lambda: "Darwin", libc_ver=lambda: ("", ""))
     vars(fcntl).update(F_FULLFSYNC=_F_FULLFSYNC, F_NOCACHE=_F_NOCACHE, fcntl=_control_file)

@@ -148,5 +148,5 @@ def test_restores_are_part_of_a_saved_state(s3_server, s3_client, s3_bucket):
 
 def test_workers_are_rejected():
     server = S3Server(aws_rules=True, arguments=["--workers", "2"])
-    with pytest.raises(ServerFailed, match="is one process"), server:
+    with pytest.raises(ServerFailed, match="is one process|with one process"), server:
         pass
