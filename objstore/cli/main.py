@@ -231,6 +231,7 @@ def main() -> None:
 
 def run_command(command: click.Command) -> NoReturn:
     """Run a command with this process's arguments, print any error without a traceback, and exit."""
+    machine.use_utf8_output()
     try:
         code = command.main(standalone_mode=False)
     except click.ClickException as error:

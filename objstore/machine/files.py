@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import stat
 import sys
@@ -34,6 +35,7 @@ __all__ = [
     "set_blocking",
     "set_direct",
     "unlink",
+    "use_utf8_output",
     "write_at",
     "write_buffers",
     "write_buffers_at",
@@ -127,6 +129,14 @@ def append_always(stream: IO[str]) -> None:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
             flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
             fcntl.fcntl(descriptor, fcntl.F_SETFL, flags | os.O_APPEND)
+
+
+def use_utf8_output() -> None:
+    """Write UTF-8 to redirected standard streams. Windows would use a legacy code page, which lacks most letters."""
+    if sys.platform == "win32":
+        for stream in (sys.stdout, sys.stderr):
+            if isinstance(stream, io.TextIOWrapper):
+                stream.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
 def rename(source: Path, target: Path) -> None:

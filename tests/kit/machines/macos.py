@@ -88,7 +88,7 @@ def imitate() -> None:
     vars(sys).update(platform="darwin")
     vars(platform).update(system=lambda: "Darwin", libc_ver=lambda: ("", ""))
     vars(fcntl).update(F_FULLFSYNC=_F_FULLFSYNC, F_NOCACHE=_F_NOCACHE, fcntl=_control_file)
-    vars(os).update(access=_access)
+    vars(os).update(access=_access, stat=_stat)
     _hide_c_functions()
     sys.addaudithook(_refuse_linux_paths)
 
@@ -105,6 +105,11 @@ def _control_file(file: Any, command: int, argument: Any = 0, *, real: Any = fcn
 
 def _access(path: Any, mode: int, *, real: Any = os.access, **options: Any) -> bool:
     return not _LINUX_PATH.match(str(path)) and bool(real(path, mode, **options))
+
+
+def _stat(path: Any, *, real: Any = os.stat, **options: Any) -> Any:
+    _refuse_linux_paths("open", (path,))
+    return real(path, **options)
 
 
 def _hide_c_functions() -> None:
