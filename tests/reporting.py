@@ -45,7 +45,7 @@ def process_tree_cpu_s() -> float:
     for pid, _ in descendants:
         descendants.extend(children.pop(pid, []))
     ticks = sum(ticks for _, ticks in descendants)
-    return sum(os.times()[:4]) + (ticks and ticks / os.sysconf("SC_CLK_TCK"))
+    return sum(os.times()[:4]) + ticks / os.sysconf("SC_CLK_TCK")
 
 
 def machine_times_s() -> tuple[float, float]:
