@@ -14,17 +14,19 @@ presets for `tuned`:
 from __future__ import annotations
 
 import select
+import signal
 import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
+from objstore import machine
 from objstore.testing.forks import ServerProcess
 from objstore.testing.server import S3Server, ServerFailed
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.tuning import with_timeouts
-from tests.kit.waiting import wait_until
+from tests.kit.waiting import TIMEOUT_S, wait_until
 
 __all__ = ["NO_RETRY_TIMEOUT", "WarmServer"]
 
@@ -57,8 +59,7 @@ class WarmServer(S3Server):
         directories = [str(directory) for directory in self.directories]
         address = f"127.0.0.1:{self.port}"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
-            notifications.bind("")  # The kernel chooses a name.
-            name = notifications.getsockname().decode().replace("\0", "@")
+            name = self._bind(notifications)
             process = self._process = fork_program(
                 ["serve", *directories, "--address", address, *self._options()],
                 ONE_PROCESS | self._full_environment() | {"NOTIFY_SOCKET": name},
@@ -67,12 +68,32 @@ class WarmServer(S3Server):
                 user=self._user,
                 preload=self._preload,
             )
+            self._pid = process.pid
             try:
                 wait_until(lambda: self._is_ready(notifications, process), self.log_tail, every_s=0)
             except BaseException:
                 self.kill()
                 raise
         return self
+
+    def stop(self) -> int:
+        """Stop the server with SIGTERM, because it has no control channel. Return its exit code."""
+        if (process := self._process) is None:
+            return 0
+        process.send_signal(signal.SIGTERM)
+        try:
+            return process.wait(TIMEOUT_S)
+        finally:
+            self.kill()
+
+    def _bind(self, notifications: socket.socket) -> str:
+        """Bind the socket, and return its name for `NOTIFY_SOCKET`."""
+        if machine.is_linux():
+            notifications.bind("")  # The kernel chooses a name, which every user can reach.
+            return str(notifications.getsockname().decode().replace("\0", "@"))
+        (path := self._scratch / "notify").unlink(missing_ok=True)
+        notifications.bind(str(path))
+        return str(path)
 
     def _is_ready(self, notifications: socket.socket, process: ServerProcess) -> bool:
         """Wait briefly for the readiness message that the server would send to systemd."""
