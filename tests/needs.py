@@ -223,9 +223,9 @@ NEEDS = {
     "fork-server": feature("the fork server"),
     "several-directories": feature("stores with several directories"),
     "workers": feature("worker processes"),
+    "byte-names": feature("file names that are not Unicode"),
     "fork": feature("forked processes", "darwin"),
     "file-limit": feature("limits on open files", "darwin"),
-    "persistent-data": feature("persistent data", "darwin"),
     "clients": Need(
         "the AWS CLI, s3cmd and other Python clients",
         programs("aws", "s3cmd"),

@@ -81,4 +81,6 @@ def _bind_one(family: int, where: tuple[Any, ...]) -> socket.socket:
 
 
 def _explain(error: OSError) -> str:
+    if error.errno == errno.EADDRINUSE:
+        return "address already in use"  # Windows has no plain words for it.
     return (error.strerror or str(error)).lower()

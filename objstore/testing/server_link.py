@@ -7,16 +7,21 @@ it must neither stop it nor keep it alive.
 from __future__ import annotations
 
 import json
+import subprocess
 import threading
 import weakref
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from objstore import machine
+
+if TYPE_CHECKING:
+    from objstore.testing.forks import ServerProcess
 
 __all__ = ["CLOSED_IN_CHILDREN", "ServerLink", "ServerSilent"]
 
 _READ_BYTES = 65_536
+_CRASH_S = 2.0
 
 
 CLOSED_IN_CHILDREN: Final[weakref.WeakSet[machine.Channel]] = weakref.WeakSet()
@@ -65,6 +70,16 @@ class ServerLink:
         """Have the server handle SIGTERM. Windows cannot send that signal to another process."""
         with suppress(OSError):  # It has already exited.
             self._channel.sendall(b'{"stop": true}\n')
+
+    def crash(self, process: ServerProcess) -> None:
+        """On Windows, let the server kill itself between two socket calls. The caller kills a server that does not.
+
+        Wine never frees the port of a process that is killed within such a call.
+        """
+        if machine.is_windows():
+            with suppress(OSError, subprocess.TimeoutExpired):
+                self._channel.sendall(b'{"crash": true}\n')
+                process.wait(_CRASH_S)
 
     def close(self) -> None:
         """Let go of the server."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shutil
 import subprocess
 import sys
@@ -59,7 +60,9 @@ def test_the_throwaway_server_serves_boto3(tmp_path, monkeypatch, pattern):
 def test_persistent_data_and_clusters_are_refused_with_a_next_step(
     tmp_path, closed_address, is_cluster
 ):
-    options = ["--join", closed_address] if is_cluster else []
+    (secret := tmp_path / "secret").write_text(secrets.token_hex(32))
+    cluster = ["--join", closed_address, "--peer-address", closed_address]
+    options = [*cluster, "--cluster-secret-file", str(secret)] if is_cluster else []
     command = [PROGRAM, "serve", str(tmp_path / "data"), *ADDRESSES, *options]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 2, done.stderr

@@ -41,6 +41,9 @@ class OwnerLink:
         """Take over the channel on standard input, and start listening."""
         connection = machine.channel_from_parent()
         owner = cls(connection, scratch, on_exit=lambda: _clean_up_and_exit(scratch))
+        if machine.is_windows():
+            # For `ServerLink.crash`. A handler runs on the main thread, and so between its socket calls.
+            signal.signal(signal.SIGABRT, lambda *_: machine.kill_process(os.getpid()))
         threading.Thread(target=owner.listen, name="owner", daemon=True).start()
         return owner
 
@@ -57,6 +60,8 @@ class OwnerLink:
                 for request in map(json.loads, lines):
                     if "stop" in request:
                         signal.raise_signal(signal.SIGTERM)
+                    elif "crash" in request:
+                        signal.raise_signal(signal.SIGABRT)
                     else:
                         self.on_request(request)
         self._on_exit()

@@ -10,6 +10,7 @@ import pytest
 
 from objstore.testing import S3Server
 from objstore.testing.seeds import sow
+from tests.needs import require
 
 
 def test_a_folder_is_there_from_the_start_and_after_each_reset(tmp_path):
@@ -41,12 +42,16 @@ def test_a_folder_is_there_from_the_start_and_after_each_reset(tmp_path):
     asyncio.run(story())
 
 
-def test_what_cannot_be_in_a_bucket_is_named(s3_server, s3_bucket, tmp_path):
-    """Instead of being left out without a word: a folder, or a file whose name is from an old machine."""
+def test_what_cannot_be_in_a_bucket_is_named(s3_server, tmp_path):
+    """Instead of being left out without a word."""
+    (tmp_path / "My Photos").mkdir()
+    with pytest.raises(ValueError, match="My%20Photos failed: 400 InvalidBucketName"):
+        sow(s3_server, tmp_path)
+
+
+def test_a_file_name_that_is_no_text_is_named(s3_server, s3_bucket, tmp_path):
+    require("byte-names")
     (tmp_path / s3_bucket).mkdir()
     Path(os.fsdecode(bytes(tmp_path / s3_bucket) + b"/f\xfcr")).touch()
     with pytest.raises(ValueError, match=r"f\\udcfcr' is not valid UTF-8"):
-        sow(s3_server, tmp_path)
-    (tmp_path / "My Photos").mkdir()
-    with pytest.raises(ValueError, match="My%20Photos failed: 400 InvalidBucketName"):
         sow(s3_server, tmp_path)
