@@ -221,7 +221,7 @@ GET = "run `make client-programs`"
 GET_CONDA = f"{GET} (needs micromamba)"
 NEEDS = {
     "fork-server": feature("the fork server"),
-    "several-directories": feature("stores with several directories"),
+    "several-directories": feature("several directories and clusters"),
     "workers": feature("worker processes"),
     "byte-names": feature("file names that are not Unicode"),
     "fork": feature("forked processes", "darwin"),

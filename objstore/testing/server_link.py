@@ -10,13 +10,11 @@ import json
 import subprocess
 import threading
 import weakref
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from objstore import machine
-
-if TYPE_CHECKING:
-    from objstore.testing.forks import ServerProcess
 
 __all__ = ["CLOSED_IN_CHILDREN", "ServerLink", "ServerSilent"]
 
@@ -71,7 +69,7 @@ class ServerLink:
         with suppress(OSError):  # It has already exited.
             self._channel.sendall(b'{"stop": true}\n')
 
-    def crash(self, process: ServerProcess) -> None:
+    def crash(self, wait: Callable[[float], int]) -> None:
         """On Windows, let the server kill itself between two socket calls. The caller kills a server that does not.
 
         Wine never frees the port of a process that is killed within such a call.
@@ -79,7 +77,7 @@ class ServerLink:
         if machine.is_windows():
             with suppress(OSError, subprocess.TimeoutExpired):
                 self._channel.sendall(b'{"crash": true}\n')
-                process.wait(_CRASH_S)
+                wait(_CRASH_S)
 
     def close(self) -> None:
         """Let go of the server."""

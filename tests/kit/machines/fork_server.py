@@ -19,6 +19,7 @@ import gc
 import importlib
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -29,6 +30,7 @@ import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -38,6 +40,7 @@ from objstore.testing.process.fork_server import ForkServer
 from objstore.testing.program import inherited_environment
 from tests.kit.machines.tuning import TUNED, import_product, index_modules, tune
 from tests.kit.waiting import TIMEOUT_S
+from tests.needs import require
 
 __all__ = ["command_proxy", "fork_program", "run_program"]
 
@@ -63,6 +66,8 @@ def fork_program(
     `clock_offset_s` (added to the wall clock). As in a new interpreter, a `sitecustomize.py` in the first directory of PYTHONPATH
     runs before the program.
     """
+    if not _HAS_FORK_SERVER:
+        _skip_what_needs_linux([*map(str, words)])
     launch, launch_environment = _launch(preload)
     arguments = [json.dumps(options), *map(str, words)]
     with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
@@ -77,6 +82,17 @@ def fork_program(
             (nothing.fileno(), output.fileno()),
             launch_environment=launch_environment,
         )
+
+
+def _skip_what_needs_linux(words: list[str]) -> None:
+    """Skip the test if it starts a server that macOS refuses."""
+    if words[:1] != ["serve"]:
+        return
+    directories = [*takewhile(lambda word: not word.startswith("-"), words[1:])]
+    if len(directories) > 1 or "--join" in words:
+        require("several-directories")
+    if re.search(r"--workers[ =](?!1\b)", " ".join(words)):
+        require("workers")
 
 
 def run_program(
