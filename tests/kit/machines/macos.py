@@ -15,6 +15,7 @@ import importlib
 import os
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -85,6 +86,7 @@ def imitate() -> None:
     selectors = vars(sys.modules["selectors"])
     selectors["DefaultSelector"] = selectors["PollSelector"]
     vars(tempfile).update(_O_TMPFILE_WORKS=False)
+    vars(shutil).update(_copyxattr=lambda *_, **__: None)
     vars(sys).update(platform="darwin")
     vars(platform).update(system=lambda: "Darwin", libc_ver=lambda: ("", ""))
     vars(fcntl).update(F_FULLFSYNC=_F_FULLFSYNC, F_NOCACHE=_F_NOCACHE, fcntl=_control_file)
