@@ -254,7 +254,7 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
             "its filesystem is read-only. Mount a writable volume there"
             if is_read_only
             else f"it belongs to user {found.st_uid} and has mode {found.st_mode & 0o7777:04o}. "
-            f"Run `chown {os.geteuid()}` on it as root; for a container's volume, use `docker run --user 0`"
+            f"Run `chown {machine.user_id()}` on it as root; for a container's volume, use `docker run --user 0`"
         )
         action = "write" if existing == path else f"create {path} in"
         yield f"dirs: user {machine.user_id()} cannot {action} {existing}: {cause}"
