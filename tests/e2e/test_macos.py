@@ -75,6 +75,7 @@ def test_what_needs_linux_is_refused(run, tmp_path, words):
     [extended(("-m", "core")), extended(("-m", "not system and not core", "tests/unit/testing"))],
     ids=["make test", "make test-kit"],
 )
+@pytest.mark.timeout(3600)
 def test_what_applies_passes(run, tmp_path, selection):
     options = ["--basetemp", tmp_path / "tests", "-p", "no:cacheprovider", "--ignore", "tests/tidy"]
     assert " passed" in run("-m", "pytest", *options, *selection)

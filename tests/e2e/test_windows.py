@@ -11,7 +11,7 @@ import pytest
 from tests.needs import ROOT, require
 from tests.tiers import extended
 
-pytestmark = pytest.mark.system(long=True)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(3600)]
 
 
 @pytest.mark.parametrize("path", ["tests/e2e/windows_smoke.py", extended("tests/unit/testing")])
