@@ -25,6 +25,7 @@ import structlog
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
+from objstore import machine
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_versions import etcd_programs
@@ -44,6 +45,8 @@ os.environ.setdefault("GOGC", "400")
 gc.set_threshold(50_000)
 # A shell ignores SIGINT for what it runs in the background. The programs that the tests start and interrupt would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+if not machine.is_linux():
+    machine.raise_open_files_limit()  # A terminal of macOS allows only 256.
 # By default, structlog highlights the source and prints the variables of each frame, which takes seconds for one traceback.
 structlog.get_config()["processors"][-1].exception_formatter = structlog.dev.plain_traceback
 # How long an example takes says nothing on a busy machine. Only long runs draw new examples.

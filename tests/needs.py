@@ -224,6 +224,7 @@ NEEDS = {
     "several-directories": feature("several directories and clusters"),
     "workers": feature("worker processes"),
     "byte-names": feature("file names that are not Unicode"),
+    "proc": feature("the metrics of the process"),
     "fork": feature("forked processes", "darwin"),
     "file-limit": feature("limits on open files", "darwin"),
     "clients": Need(

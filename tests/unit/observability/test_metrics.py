@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from objstore.observability.metrics import Gauge, Metrics
+from tests.needs import require
 
 
 def samples(metrics: Metrics) -> dict[tuple[str, tuple], float]:
@@ -56,6 +57,7 @@ def test_a_value_that_cannot_be_read_leaves_the_others() -> None:
 
 def test_process_facts_and_versions_are_there() -> None:
     """The first things to compare when one node of several misbehaves."""
+    require("proc")
     found = samples(Metrics())
     assert found["process_open_fds", ()] > 0
     assert found["process_resident_memory_bytes", ()] > 1 << 20

@@ -80,6 +80,7 @@ def test_server_serves_its_owner_and_ends_with_him(tmp_path, closed_address):
 
 def test_no_start_waits_for_what_few_need():
     """A start is nearly all imports: one line too many at the top of a module, and every suite of every user waits for it."""
-    code = "import sys, objstore.testing.process.command; print(*{*sys.argv[1:]} & {*sys.modules})"
+    code = "import sys; late = {*sys.argv[1:]} - {*sys.modules}; "
+    code += "import objstore.testing.process.command; print(*late & {*sys.modules})"
     command = [sys.executable, "-c", code, *LATE]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "\n"
