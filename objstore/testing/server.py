@@ -325,6 +325,8 @@ class S3Server(Arrangements):
         process = self._process
         if process is None or not self._is_owner:
             return
+        if self._link is not None:
+            self._link.crash(process.wait)
         if process.returncode is None:  # else its number may be that of another process by now
             machine.kill_group(self._pid)
             process.wait()
