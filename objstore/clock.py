@@ -8,15 +8,9 @@ from objstore import machine
 from objstore.model.instant import Instant
 from objstore.model.trusted_time import Uptime
 
-__all__ = ["SystemClock", "boot_time_s"]
+__all__ = ["SystemClock"]
 
 _NS_PER_MS = 1_000_000
-_NS_PER_S = 1_000_000_000
-
-
-def boot_time_s() -> float:
-    """Return the seconds since boot, including suspension. Use it for a time limit on which another machine relies."""
-    return machine.boot_time_ns() / _NS_PER_S
 
 
 class SystemClock:

@@ -27,7 +27,7 @@ after a delay.
 from __future__ import annotations
 
 from objstore.machine.channels import Channel, channel_from_parent, open_channel
-from objstore.machine.clocks import boot_id, boot_time_ns
+from objstore.machine.clocks import boot_id, boot_time_ns, boot_time_s
 from objstore.machine.features import LACKING
 from objstore.machine.files import (
     DIRECT,
@@ -162,6 +162,7 @@ __all__ = [
     "append_always",
     "boot_id",
     "boot_time_ns",
+    "boot_time_s",
     "channel_from_parent",
     "claim_folder",
     "command_of_job",

@@ -7,15 +7,24 @@ import time
 from functools import cache
 from pathlib import Path
 
-__all__ = ["boot_id", "boot_time_ns"]
+__all__ = ["boot_id", "boot_time_ns", "boot_time_s"]
+
+if sys.platform != "win32":
+    # macOS has no boot clock. Its `CLOCK_MONOTONIC` counts sleep, unlike `time.monotonic`.
+    _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+
+def boot_time_s() -> float:
+    """Return the seconds since boot, including suspension. Use it for a time limit on which another machine relies."""
+    if sys.platform == "win32":
+        return time.monotonic()
+    return time.clock_gettime(_BOOT_CLOCK)
 
 
 def boot_time_ns() -> int:
-    """Return the time since boot, including suspension."""
     if sys.platform == "win32":
         return time.monotonic_ns()
-    # macOS has no boot clock. Its `CLOCK_MONOTONIC` counts sleep, unlike `time.monotonic`.
-    return time.clock_gettime_ns(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+    return time.clock_gettime_ns(_BOOT_CLOCK)
 
 
 @cache

@@ -16,8 +16,8 @@ from typing import Any, Final, TypeVar
 from msgspec.msgpack import encode
 
 from objstore import timeouts
-from objstore.clock import boot_time_s
 from objstore.consensus import ReplicaId
+from objstore.machine import boot_time_s
 from objstore.metadata.lookups import submit_to_each
 from objstore.metadata.nodes.bucket_read import BucketRead
 from objstore.metadata.nodes.host import NodeHost

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from objstore import timeouts
-from objstore.clock import boot_time_s
+from objstore.machine import boot_time_s
 from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, ClassVar
 
 import structlog
 
-from objstore.clock import boot_time_s
 from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.proxy_store import register_control_store
@@ -35,6 +34,7 @@ from objstore.drives.monitor import DriveMonitor
 from objstore.drives.published import digest_of, published_directories
 from objstore.drives.space_meter import PHYSICAL, SPACE, Space
 from objstore.integrity.cluster_check import ClusterCheck
+from objstore.machine import boot_time_s
 from objstore.membership.control.directory import MIRROR_COPIES
 from objstore.membership.control.etcd_members import EtcdMembersJob
 from objstore.membership.control.restored_buckets import RestoredBuckets

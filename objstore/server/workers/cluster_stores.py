@@ -9,11 +9,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from objstore.clock import boot_time_s
 from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.peers.secret import read_secrets
 from objstore.drives.cluster_drives import ClusterDrives
+from objstore.machine import boot_time_s
 from objstore.membership.joining.join import asked_by_worker
 from objstore.membership.nodes.member_watch import MemberWatch
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
