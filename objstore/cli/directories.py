@@ -35,7 +35,9 @@ while not os.path.isdir(directory):
     directory = os.path.dirname(directory)
 os.chdir(directory)
 for name in filter(os.path.isfile, ("objstore-drive.json", ".objstore.sys/objstore-drive.json")):
-    os.posix_fadvise(file := os.open(name, os.O_RDONLY), 0, 0, os.POSIX_FADV_DONTNEED)
+    file = os.open(name, os.O_RDONLY)
+    if "posix_fadvise" in dir(os):
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
     os.read(file, 1)
 os.statvfs(".")
 os.rmdir(".objstore-absent")

@@ -117,8 +117,6 @@ class DirectorySource:
                         elif version := self._version(entry):
                             yield version
             except OSError as error:
-                if is_system_entry(os.fsdecode(directory.rpartition(b"/")[2])):
-                    continue  # Only root may read `lost+found`, for example.
                 if not unreadable:
                     unreadable.append(f"{os.fsdecode(directory)} cannot be read ({error.strerror})")
                     continue

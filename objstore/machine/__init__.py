@@ -111,6 +111,7 @@ from objstore.machine.signals import (
 from objstore.machine.sockets import (
     ATOMIC_PIPE_BYTES,
     detect_dead_peer,
+    end_tls_input,
     full_segments,
     has_hung_up,
     ignore_closed_connections,
@@ -170,6 +171,7 @@ __all__ = [
     "descriptors_of",
     "detect_dead_peer",
     "duplicate_above",
+    "end_tls_input",
     "entry_status",
     "exit_descriptor",
     "filesystem_status",

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from time import sleep
-from typing import Final
+from typing import Any, Final
 
 from objstore.machine.platforms import unsupported
 
@@ -21,6 +21,7 @@ if sys.platform != "win32":
 __all__ = [
     "ATOMIC_PIPE_BYTES",
     "detect_dead_peer",
+    "end_tls_input",
     "full_segments",
     "has_hung_up",
     "ignore_closed_connections",
@@ -121,6 +122,18 @@ def limit_unsent_bytes(connected: socket.socket, size_bytes: int) -> None:
     if option := getattr(socket, "TCP_NOTSENT_LOWAT", None):
         with suppress(OSError):
             connected.setsockopt(socket.IPPROTO_TCP, option, size_bytes)
+
+
+def end_tls_input(transport: Any) -> None:
+    """Make the TLS layer of an asyncio transport close its TCP transport, which still sends its own buffer."""
+    connected = transport.get_extra_info("socket")
+    if connected is None:
+        return
+    if sys.platform == "win32":  # There, a shutdown does not make the socket readable.
+        transport._ssl_protocol._transport.close()  # noqa: SLF001 - asyncio has no public way
+        return
+    with suppress(OSError), connected.dup() as duplicate:  # uvloop's has no shutdown
+        duplicate.shutdown(socket.SHUT_RD)
 
 
 def peek(connected: socket.socket, size_bytes: int) -> bytes:

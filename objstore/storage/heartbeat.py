@@ -16,7 +16,7 @@ from threading import Event, Lock
 from time import monotonic, sleep
 from typing import Final
 
-from objstore import timeouts
+from objstore import machine, timeouts
 from objstore.storage.layout import HEARTBEAT_NAME
 from objstore.tasks import supervised_thread
 
@@ -62,8 +62,7 @@ class Heartbeat:
         self._path, self._on_lost = directory / HEARTBEAT_NAME, on_lost
         self._owner = token_hex(8).encode()
         self._stopped, self._writing = Event(), Lock()
-        with self._path.open("xb") as file:
-            file.write(self._content(0))
+        self._create(0)
         supervised_thread(self._run, "heartbeat").start()
 
     def stop(self) -> None:
@@ -79,15 +78,31 @@ class Heartbeat:
         return b"%b %012d\n" % (self._owner, beat)
 
     def _run(self) -> None:
+        beaten_s = machine.boot_time_s()
         for beat in count(1):
             self._stopped.wait(_BEAT_S)
             # The drive monitor reports other errors.
             with self._writing, suppress(OSError):
                 if self._stopped.is_set():
                     return
-                if not self._write(beat):
+                begun_s = machine.boot_time_s()
+                if not (self._write(beat) or self._restore(beat, beaten_s)):
                     self._on_lost(_TAKEN)
                     return
+                beaten_s = begun_s
+
+    def _restore(self, beat: int, beaten_s: float) -> bool:
+        """Create the file again if somebody has deleted it. After a pause, that may have been a process that used the drive."""
+        if machine.boot_time_s() - beaten_s >= timeouts.current.heartbeat_s:
+            return False
+        with suppress(FileExistsError):
+            self._create(beat)
+            return True
+        return False
+
+    def _create(self, beat: int) -> None:
+        with self._path.open("xb") as file:
+            file.write(self._content(beat))
 
     def _write(self, beat: int) -> bool:
         """Open the file each time: some filesystems show a write to others only after the close."""

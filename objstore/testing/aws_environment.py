@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -55,6 +56,7 @@ def aws_environment(server: Endpoint, *, is_s3_only: bool = False) -> Iterator[d
     boto3 gets a new default session, because a session caches its credentials. The cached filesystems of s3fs, which pandas
     and dask use, are cleared.
     """
+    _warn_about_old_botocore()
     with only_variables(server, is_s3_only=is_s3_only) as variables, _new_file_systems():
         boto3: Any = sys.modules.get("boto3")
         before = getattr(boto3, "DEFAULT_SESSION", None)
@@ -65,6 +67,16 @@ def aws_environment(server: Endpoint, *, is_s3_only: bool = False) -> Iterator[d
         finally:
             if "boto3" in sys.modules:
                 sys.modules["boto3"].DEFAULT_SESSION = before  # type: ignore[attr-defined]  # known by name only
+
+
+def _warn_about_old_botocore() -> None:
+    version = getattr(sys.modules.get("botocore"), "__version__", "")
+    if re.match(r"1\.([12]?[0-9]|30)\.", version):
+        warnings.warn(
+            f"botocore {version} ignores {_ENDPOINT}, so its clients will contact AWS instead of the test server. "
+            "Upgrade to boto3 1.28 or later, or create clients with S3Server.client_arguments()",
+            stacklevel=1,
+        )
 
 
 @contextmanager

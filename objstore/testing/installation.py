@@ -150,8 +150,10 @@ def find_installation(place: Path | str | None = None) -> Installation:
     if not place and not _own_lack():
         return _OWN
     path = Path(os.path.expanduser(place))  # noqa: PTH111 - it does not raise
-    if place and path.exists():
-        place = str(path.absolute())
+    for candidate in (path, Path(f"{path}.exe")) if place else ():
+        if candidate.exists():
+            place = str(candidate.absolute())
+            break
     return _search(place, tuple(os.get_exec_path()))
 
 

@@ -20,6 +20,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary, WeakSet
 
 import pytest
 
@@ -57,8 +58,9 @@ _TWO_SERVERS = (
     f"{_FROM_THE_BEGINNING} points at the built-in server, but this suite overrides s3_server. "
     "To reach your server, create clients in a test that uses s3_environment."
 )
-_warmed = pytest.StashKey[bool]()
-_planned = pytest.StashKey["S3Server"]()
+_warmed: WeakSet[pytest.Config] = WeakSet()
+_planned: WeakKeyDictionary[pytest.Config, S3Server] = WeakKeyDictionary()
+"""The servers of `objstore_environment`. pytest 6 has no stash, and must still load this plugin."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -85,7 +87,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         plan = ExitStack()
         early_config.add_cleanup(plan.close)
         try:
-            early_config.stash[_planned] = server = _new_server(early_config)
+            _planned[early_config] = server = _new_server(early_config)
         except ServerFailed as error:
             raise pytest.UsageError(str(error)) from None
         plan.callback(server.close)
@@ -110,9 +112,9 @@ def _choose_installation(config: pytest.Config) -> None:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Start warming up a server process when the first test that needs one is collected."""
-    if "objstore_server" not in getattr(item, "fixturenames", ()) or _warmed in item.config.stash:
+    if "objstore_server" not in getattr(item, "fixturenames", ()) or item.config in _warmed:
         return
-    item.config.stash[_warmed] = True
+    _warmed.add(item.config)
     if not item.config.option.collectonly:
         from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see below
         from objstore.testing.forks import warm_up  # noqa: PLC0415 - see below
@@ -133,8 +135,9 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
 
     server, plugins = outcome.get_result(), request.config.pluginmanager
     if isinstance(server, S3Server) and not plugins.has_plugin(str(server.log_path)):
-        notice = _TWO_SERVERS if _planned in request.config.stash else ""
+        notice = _TWO_SERVERS if request.config in _planned else ""
         reports = ServerReports(server, calms=False, notice=notice)
+        reports.warn_about_permissions(request.config)
         plugins.register(reports, str(server.log_path))
         request.addfinalizer(lambda: plugins.unregister(reports))
 
@@ -157,8 +160,9 @@ def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
     """Provide one running server for the whole session. It skips fsync, and failed tests show its log."""
     from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see above
 
-    with pytestconfig.stash.get(_planned, None) or _new_server(pytestconfig) as server:
+    with _planned.get(pytestconfig) or _new_server(pytestconfig) as server:
         reports = ServerReports(server)
+        reports.warn_about_permissions(pytestconfig)
         pytestconfig.pluginmanager.register(reports, str(server.log_path))
         yield server
         pytestconfig.pluginmanager.unregister(reports)

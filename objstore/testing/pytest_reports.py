@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from contextlib import suppress
 from typing import Any
+from warnings import WarningMessage
 
 import pytest
 
@@ -13,6 +14,8 @@ from objstore.testing.server import S3Server, ServerFailed
 __all__ = ["ServerReports"]
 
 _SHOWN_BYTES = 10_000
+_UNDECLARED = "the file does not declare it"
+"""The cause in a note of `objstore.setup.stand_ins` about a policy, a group or a boundary."""
 
 
 class ServerReports:
@@ -25,6 +28,21 @@ class ServerReports:
         with suppress(ServerFailed):
             if not server.has_ended and (differences := server.ask("setup_notice")):
                 self._notice = f"{notice}\nAbout the setup file: {differences}".lstrip()
+
+    def warn_about_permissions(self, config: pytest.Config) -> None:
+        """Add a line to the summary of warnings if a test could pass only because a Deny or a boundary is missing.
+
+        It bypasses the filters, so that a suite which turns warnings into errors can still use the file.
+        """
+        if _UNDECLARED in self._notice:
+            message = WarningMessage(UserWarning(self._notice), UserWarning, __file__, 0)
+            details = {
+                "warning_message": message,
+                "when": "runtest",
+                "nodeid": "",
+                "location": None,
+            }
+            config.hook.pytest_warning_recorded.call_historic(kwargs=details)
 
     def pytest_runtest_logstart(self) -> None:
         """Take back what the test before has arranged, and remember where the log of this one begins."""

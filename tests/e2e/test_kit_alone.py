@@ -162,3 +162,14 @@ def test_the_full_wheel_works_without_dependencies_and_beside_the_kit(tmp_path):
     (tmp_path / "test_one.py").write_text(ONE_TEST, encoding="utf-8")
     assert "it lacks the server's dependencies" in run_pytest(scripts, tmp_path, "test_one.py")
     assert "2 passed in" in run_pytest(scripts, tmp_path, "test_one.py", path=[OUR_COMMANDS])
+
+
+def test_a_passing_run_warns_about_a_missing_boundary(scripts, tmp_path):
+    (tmp_path / "test_one.py").write_text("def test_passes(s3_server): pass", encoding="utf-8")
+    (tmp_path / "setup.toml").write_text(
+        "users.app.permissions_boundary = 'typo'", encoding="utf-8"
+    )
+    (tmp_path / "pytest.ini").write_text(EXAMPLES["setup_options"] + "filterwarnings = error")
+    output = run_pytest(scripts, tmp_path, "-n1", path=[OUR_COMMANDS])
+    assert "The policy typo of users.app.permissions_boundary is left out" in output
+    assert "1 passed, 1 warning" in output

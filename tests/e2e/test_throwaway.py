@@ -217,6 +217,15 @@ def test_a_real_key_signs_for_a_regional_host(running):
     assert with_host(f"sts.{LOCALSTACK}", "sts").get_caller_identity()["Account"]
 
 
+@pytest.mark.usefixtures("site")
+@pytest.mark.parametrize(
+    "name", ["localhost", "us-east-1.localhost", "localstack", "host.docker.internal"]
+)
+def test_a_bucket_may_precede_the_other_names_of_localstack(running, name):
+    assert web(running, "/index.html", f"my.site.s3.{name}:4566").text == "home"
+    assert web(running, "/my.site/index.html", f"s3.{name}:4566").text == "home"
+
+
 def test_an_ordinary_server_does_not_imitate_localstack():
     with S3Server(syncs=False) as server:
         assert server.get("/_localstack/health")[0] in {400, 404}

@@ -21,7 +21,15 @@ import msgspec
 
 from objstore.importer.minio import xlmeta
 from objstore.importer.minio.drives import Drive
-from objstore.importer.minio.files import ABSENT, File, Found, in_system_entry, load, walk
+from objstore.importer.minio.files import (
+    ABSENT,
+    APPLE_DOUBLE,
+    File,
+    Found,
+    in_system_entry,
+    load,
+    walk,
+)
 from objstore.importer.minio.layout import (
     INTERNAL,
     Finding,
@@ -37,7 +45,6 @@ from objstore.model.objects import Scheme
 __all__ = ["ErasureSet"]
 
 _INLINE, _FREE, _PURGE = (INTERNAL + one for one in ("inline-data", "free-version", "purgestatus"))
-_APPLE_DOUBLE: Final = b"\0\5\x16\7"
 _FOLDER: Final = b"__XLDIR__"
 _PART_FILE: Final = re.compile(rb"(.+)/(?:[0-9a-f-]{36}|legacy)/part\.[0-9]+", re.DOTALL)
 _WRITE: Final = attrgetter("mtime_ns", "data_dir", "k", "stored_sizes")
@@ -98,8 +105,7 @@ class ErasureSet:
         for path, found in walk(roots, prefix, max(self._spare, 0)):
             folder, _, name = path.rpartition(b"/")
             if isinstance(found, OSError):
-                reason = f"the directory cannot be read ({found.strerror})"
-                yield Finding(path, reason, is_failure=not in_system_entry(path))
+                yield Finding(path, f"the directory cannot be read ({found.strerror})")
             elif folder and name == b"xl.meta" and not _is_sidecar(roots, path):
                 yield folder.removesuffix(_FOLDER) + b"/" if folder.endswith(_FOLDER) else folder
             elif folder and name == b"xl.json":
@@ -235,7 +241,7 @@ def _is_sidecar(roots: list[bytes], path: bytes) -> bool:
     if path.endswith(b"/.AppleDouble/xl.meta"):
         for root in roots:
             with suppress(OSError):
-                return File(root + path)[0:4] == _APPLE_DOUBLE
+                return File(root + path)[0:4] == APPLE_DOUBLE
     return False
 
 

@@ -12,9 +12,20 @@ from objstore import machine
 from objstore.model.limits import MIB
 from objstore.model.system_entries import is_system_entry
 
-__all__ = ["ABSENT", "File", "Found", "in_system_entry", "load", "read_small", "walk"]
+__all__ = [
+    "ABSENT",
+    "APPLE_DOUBLE",
+    "File",
+    "Found",
+    "in_system_entry",
+    "load",
+    "read_small",
+    "walk",
+]
 
 ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+APPLE_DOUBLE: Final = b"\0\5\x16\7"
+"""The first bytes of a file in which macOS or Netatalk describes another one."""
 _HEAD_BYTES: Final = 16 * 1024
 
 

@@ -12,7 +12,7 @@ from objstore.config.minio.volumes import expand
 from objstore.config.volumes import MINIO_NAME
 from objstore.importer.minio.drives import Topology, identify
 from objstore.importer.minio.erasure import ErasureSet
-from objstore.importer.minio.files import in_system_entry
+from objstore.importer.minio.files import APPLE_DOUBLE, in_system_entry
 from objstore.importer.minio.layout import Finding, Layout, Record
 from objstore.importer.minio.objects import StoredObject
 from objstore.importer.minio.plain import PlainFiles
@@ -139,10 +139,18 @@ class Installation:
         for layout in self._layouts:
             for key in layout.keys(MINIO_NAME, prefix.encode()):
                 if isinstance(key, bytes):
-                    if not in_system_entry(key):
-                        yield key.decode(errors="surrogateescape")
+                    path = key.decode(errors="surrogateescape")
+                    if not in_system_entry(key) or self._is_record(path):
+                        yield path
                 elif key.is_failure:
                     raise ItemError(f"{MINIO_NAME}/{display_text(key.key)}: {key.reason}")
+
+    def _is_record(self, path: str) -> bool:
+        """Tell MinIO's files from those of a NAS or a file manager. A user or a group can have a name such as `._svc`."""
+        try:
+            return path.endswith(".json") and not (self.read(path) or b"").startswith(APPLE_DOUBLE)
+        except ItemError:
+            return True  # The reader of the record reports it.
 
     def require_all_drives(self) -> None:
         if self.gaps:

@@ -13,7 +13,6 @@ import math
 import socket
 import sys
 from collections import deque
-from contextlib import suppress
 from typing import Any, Final, cast
 
 import structlog
@@ -350,10 +349,7 @@ class HttpConnection(HttpToolsProtocol):
             and transport.is_closing()
             and not transport.get_write_buffer_size()
         ):
-            connected = transport.get_extra_info("socket")
-            if connected is not None:
-                with suppress(OSError), connected.dup() as duplicate:  # uvloop's has no shutdown
-                    duplicate.shutdown(socket.SHUT_RD)
+            machine.end_tls_input(transport)
 
     def resume_writing(self) -> None:
         """Let the application write again. This counts as progress, even if every sweep finds the queue equally full."""

@@ -25,9 +25,13 @@ __all__ = ["READY_LINE", "LocalStackApp", "with_localstack_hosts"]
 READY_LINE: Final = "Ready."
 """The line in LocalStack's output for which Testcontainers waits."""
 _DOMAIN: Final = "localhost.localstack.cloud"
-_END: Final = rf"(?:[.-][a-z]{{2}}(?:-[a-z]+)+-[0-9]+)?\.{re.escape(_DOMAIN)}"
-"""An optional region, and the domain."""
-_S3_HOST: Final = re.compile(rf"(?:(.+\.)?s3(?:\.dualstack)?|iam|sts){_END}")
+_REGION: Final = r"(?:[.-][a-z]{2}(?:-[a-z]+)+-[0-9]+)?"
+_END: Final = rf"{_REGION}\.{re.escape(_DOMAIN)}"
+_MACHINES: Final = (_DOMAIN, "localhost", "localstack", "host.docker.internal")
+"""The names under which clients reach LocalStack, also from other containers."""
+_S3_HOST: Final = re.compile(
+    rf"(?:(.+\.)?s3(?:\.dualstack)?|iam|sts){_REGION}\.(?:{'|'.join(map(re.escape, _MACHINES))})"
+)
 _WEBSITE_HOST: Final = re.compile(rf"\.s3-website{_END}".encode())
 _SERVICES: Final = ("iam", "s3", "sts")
 _STAGES: Final = {"BOOT": True, "START": True, "READY": True, "SHUTDOWN": False}
@@ -58,7 +62,7 @@ _without_port = hosts._without_port  # noqa: SLF001 - every reading of a host st
 def with_localstack_hosts(listen: ListenSettings) -> ListenSettings:
     """Add LocalStack's domains. A domain cannot stand for every region, so this process is patched to ignore the region."""
     hosts._without_port = _without_region  # noqa: SLF001 - see above
-    domains = (*listen.domains, f"s3.{_DOMAIN}", _DOMAIN, "s3.localhost")
+    domains = (*listen.domains, f"s3.{_DOMAIN}", _DOMAIN)
     websites = (*listen.website_domains, f"s3-website.{_DOMAIN}")
     return replace(
         listen,

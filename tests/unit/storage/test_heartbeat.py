@@ -10,6 +10,7 @@ import pytest
 from objstore.drives.read_only import is_in_use
 from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
 from objstore.storage.layout import HEARTBEAT_NAME, format_drive
+from tests.kit.waiting import wait_until
 
 
 @pytest.fixture
@@ -45,3 +46,23 @@ def test_a_process_notices_that_another_has_taken_over(formatted):
     assert "another process" in causes.get()
     heartbeat.stop()
     assert (formatted / HEARTBEAT_NAME).read_text() == "of another process"
+
+
+def test_a_deleted_file_comes_back(formatted, set_timeouts):
+    set_timeouts(heartbeat_s=100)
+    causes = []
+    heartbeat = Heartbeat(formatted, causes.append)
+    (formatted / HEARTBEAT_NAME).unlink()
+    wait_until((formatted / HEARTBEAT_NAME).exists)
+    heartbeat.stop()
+    assert causes == []
+
+
+def test_a_file_that_is_missing_after_a_pause_counts_as_a_takeover(formatted, set_timeouts):
+    """Another process may have opened the drive, changed it and exited."""
+    set_timeouts(heartbeat_s=0.0)
+    causes = SimpleQueue()
+    heartbeat = Heartbeat(formatted, causes.put)
+    (formatted / HEARTBEAT_NAME).unlink()
+    assert "another process" in causes.get()
+    heartbeat.stop()

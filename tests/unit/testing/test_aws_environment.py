@@ -9,6 +9,7 @@ from contextlib import closing
 from types import SimpleNamespace
 
 import boto3
+import pytest
 from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES, DEFAULT_S3_CONFIG_VARS
 
 from objstore.testing.aws_environment import aws_environment, only_variables
@@ -74,3 +75,13 @@ def test_beside_moto_other_services_keep_the_hosts_that_it_intercepts(monkeypatc
         assert variables["AWS_ACCESS_KEY_ID"] == "FOOBARKEY"
         assert boto3.client("s3").meta.endpoint_url == server.endpoint_url
         assert boto3.client("sqs").meta.endpoint_url.endswith(".amazonaws.com")
+
+
+def test_a_botocore_that_would_contact_aws_gets_a_warning(monkeypatch):
+    monkeypatch.setattr("botocore.__version__", "1.29.90")
+    with (
+        closing(S3Server()) as server,
+        pytest.warns(UserWarning, match="ignores AWS_ENDPOINT_URL"),
+        aws_environment(server),
+    ):
+        pass

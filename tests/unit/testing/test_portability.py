@@ -18,6 +18,7 @@ from botocore.exceptions import ClientError, ConnectionClosedError, ResponseStre
 
 from objstore import machine
 from objstore.testing import S3Server
+from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.liveness import is_running
 from tests.kit.waiting import wait_until
 
@@ -214,3 +215,14 @@ def test_a_killed_pytest_leaves_no_process_and_no_folder(tmp_path):
         machine.kill_process(pytest_pid)
     wait_until(lambda: not is_running(server_pid), "the end of the server")
     wait_until(lambda: not any(temporary.iterdir()), lambda: str([*temporary.rglob("*")]))
+
+
+def test_an_idle_tls_connection_does_not_delay_the_stop(tmp_path):
+    """The client never answers the server's `close_notify`, and the drain deadline is beyond the kit's patience."""
+    options = ["--drain-deadline-s", "3600"]
+    with (
+        S3Server(tls=make_certificates(tmp_path), arguments=options) as server,
+        closing(server.client()) as s3,
+    ):
+        s3.list_buckets()
+        assert server.stop() == 0

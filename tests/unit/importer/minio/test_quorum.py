@@ -179,6 +179,20 @@ def test_system_entries_are_ignored_but_objects_with_their_names_are_not(four):
     assert contents(four.drives) == ({"k": [BODY], "a/.gitkeep": [BODY]}, {})
 
 
+def test_identities_may_be_named_like_system_entries(four):
+    """A group that the import overlooked would take its Deny with it."""
+    names = [
+        "groups/._g/members.json",
+        "policydb/groups/._g.json",
+        "users/quota.user/identity.json",
+    ]
+    for name in names:
+        four.put(f".minio.sys/config/iam/{name}", b"{}")
+    four.put(".minio.sys/config/iam/policydb/users/._alice.json", b"\0\5\x16\7")
+    found = opened(four.drives).paths("config/iam/")
+    assert sorted(found) == [f"config/iam/{name}" for name in names]
+
+
 def test_files_that_are_no_objects_are_named(four):
     orphan = f"orphan/{uuid.UUID(int=1)}/part.1"
     for name in ("loose.txt", "old/xl.json", orphan):
