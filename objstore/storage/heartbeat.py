@@ -92,7 +92,7 @@ class Heartbeat:
                 beaten_s = begun_s
 
     def _restore(self, beat: int, beaten_s: float) -> bool:
-        """Create the file again if somebody has deleted it. After a pause, that may have been a process that used the drive."""
+        """Create the file again if it was deleted. After a pause, another process may have deleted it and used the drive."""
         if machine.boot_time_s() - beaten_s >= timeouts.current.heartbeat_s:
             return False
         with suppress(FileExistsError):
