@@ -88,7 +88,7 @@ class ForkedProcess:
                 told = self._connection.recv(WIRE_INTEGER.size)
             except (BlockingIOError, TimeoutError):
                 return None
-            # If the fork server died, the server exits as soon as its control socket is closed.
+            # If the fork server died, the server exits as soon as its control channel is closed.
             self.returncode = WIRE_INTEGER.unpack(told)[0] if told else machine.KILLED
             _keep(self._name, self._connection)
         return self.returncode
@@ -119,7 +119,7 @@ def forked(
     environment: Mapping[str, str],
     files: tuple[int, int],
 ) -> ForkedProcess | None:
-    """Fork a server with a control socket and a log. Return None if the caller has to start a new process instead."""
+    """Fork a server with a control channel and a log. Return None if the caller has to start a new process instead."""
     name = _name(launch)
     _starts[name] += 1
     if _starts[name] == 1 and _RUN not in os.environ:

@@ -1,7 +1,7 @@
 """The fork server: imports the server once, then forks itself for each server of a test run.
 
 Standard input is a listening socket. Each client that connects is an *owner*. It sends one launch request at any time, with the
-server's control socket and log, and receives the process ID and later the exit code. The fork server has one thread and opens
+server's control channel and log, and receives the process ID and later the exit code. The fork server has one thread and opens
 nothing, so a fork is equivalent to a fresh start. It exits when no owner is left.
 """
 
