@@ -102,6 +102,6 @@ class Seams:
             # Threads, and the locks that a killed process would release
             (Threads, "submit", lambda _threads, call: loop.call_soon(call.run)),
             (ThreadPool, "submit", lambda pool, work: loop.run_in_executor(pool, work)),
-            (sys.modules["objstore.storage.posix_drive"], "_flock", lambda *_: None),
+            (sys.modules["objstore.storage.posix_drive"], "_flock", lambda *_, **__: None),
         ):
             setattr(owner, name, method)
