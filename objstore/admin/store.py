@@ -17,6 +17,7 @@ from objstore.cluster.feature_level import NEW_CLUSTER_KEY, mirrored_level
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory, KnownDrive
 from objstore.jobs.rebalance_progress import lack_of_space
+from objstore.model.drive_roles import DATA_ROLE, DriveRole
 from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
@@ -33,7 +34,7 @@ _NO_USAGE: Final = DriveUsage(0, 0, 0, 0, 0, 0)
 
 
 class Drive(msgspec.Struct, frozen=True):
-    """A data directory."""
+    """A data directory or a catalog directory."""
 
     slot: str
     """The drive's ID in the rings; empty if it was never in service."""
@@ -58,6 +59,8 @@ class Drive(msgspec.Struct, frozen=True):
     """What happens next to an offline or retired drive, and when."""
     slowness: str = ""
     """Why the drive counts as slow; empty if it does not."""
+    role: DriveRole = DATA_ROLE
+    """A `catalog` drive holds catalog replicas and no shards, and adds nothing to the capacity."""
 
 
 class RingShape(msgspec.Struct, frozen=True):
@@ -191,6 +194,7 @@ class StoreView:
             is_full=not cause and bool(usage.shortage),
             mark=known.mark,
             slowness=known.slowness,
+            role=known.role,
             next_step=self.inventory.next_step(known),
         )
 

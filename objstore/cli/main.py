@@ -363,11 +363,12 @@ class _SettingOption(click.Option):
         if row.kind is Kind.FLAG:
             super().__init__(names, is_flag=True, default=None, help=help_text)
             return
+        word = "DIR" if row.kind is Kind.PATHS else row.kind.value.removesuffix("...")
         super().__init__(
             names,
             type=RespondingPath(readable=False) if row.kind is Kind.PATH else str,
-            metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
-            multiple=row.kind is Kind.TEXTS or row.name == "setup_file",
+            metavar="|".join(row.choices) or word,
+            multiple=row.kind in {Kind.TEXTS, Kind.PATHS} or row.name == "setup_file",
             callback=_only_setup_file if row.name == "setup_file" else None,
             default=None,
             help=help_text,

@@ -9,6 +9,7 @@ import msgspec
 
 from objstore.cluster.control.keys import DRIVES, RUNS
 from objstore.cluster.control.store import ControlStore, Item
+from objstore.model.drive_roles import DriveRole, role_of
 from objstore.model.names import DriveId, NodeId
 
 __all__ = [
@@ -36,6 +37,10 @@ class DriveRecord(msgspec.Struct, frozen=True):
     is_doubted: bool = False
     node: NodeId = NodeId("")
     """The node that serves the drive. Empty in records written before clusters were supported."""
+
+    @property
+    def role(self) -> DriveRole:
+        return role_of(self.drive_id)
 
 
 class Runs(msgspec.Struct, frozen=True):

@@ -66,7 +66,7 @@ def refuse_on_windows(what: str) -> None:
 def _linux_only(settings: Settings) -> Iterator[str]:
     if settings.cluster.join:
         yield "a cluster requires"
-    if len(settings.storage.dirs) > 1:
+    if len(settings.storage.all_dirs) > 1:
         yield "several directories require"
     if settings.workers > 1:
         yield "several processes (--workers) require"

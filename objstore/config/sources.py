@@ -26,6 +26,7 @@ from objstore.config.settings import Secret, Settings, UserSettings, build_setti
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.config.volumes import await_volumes, store_directories
 from objstore.model.startup import StartupError
+from objstore.survey import guarded, reachable
 
 __all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 
@@ -94,15 +95,18 @@ def with_volumes(
     settings: Settings, volumes: Sequence[Path], *, is_server: bool = False
 ) -> Settings:
     """Return the settings with the data directories of these volumes. A starting server first finds those that hang."""
+    catalog_dirs = settings.storage.catalog_dirs
     if is_server and not (settings.dev or settings.throwaway):
         if settings.storage.drive_sleep:
             timeouts.allow_spin_up()
-        is_pair = len(volumes) == 2
-        needed = 1 if settings.cluster.join or is_pair else len(volumes) // 2 + 1
-        await_volumes(volumes, needed=needed)
+        drives = [*volumes, *catalog_dirs]
+        needed = 1 if settings.cluster.join or len(drives) == 2 else len(drives) // 2 + 1
+        await_volumes(drives, needed=needed)
     imports_minio = settings.storage.import_minio and not settings.cluster.join
     dirs = store_directories(volumes, imports_minio=imports_minio)
-    return replace(settings, storage=replace(settings.storage, dirs=dirs))
+    reachable(catalog_dirs)
+    storage = replace(settings.storage, dirs=dirs, catalog_dirs=tuple(map(guarded, catalog_dirs)))
+    return replace(settings, storage=storage)
 
 
 def _items(raw: object) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ import os
 import re
 import socket
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -193,7 +193,7 @@ def _choices(settings: Settings) -> Iterator[str]:
 
 def _throwaway(settings: Settings) -> Iterator[str]:
     storage = settings.storage
-    conflicts = {f"the directory {path}": True for path in storage.dirs} | {
+    conflicts = {f"the directory {path}": True for path in storage.all_dirs} | {
         "join": settings.cluster.join,
         "store_id": storage.store_id,
         "import_minio": storage.import_minio,
@@ -208,19 +208,34 @@ def _directories(settings: Settings) -> Iterator[str]:
     dirs = settings.storage.dirs
     if not (dirs or settings.dev or settings.throwaway or settings.cluster.join):
         yield "dirs: name at least one directory for the data, or use --dev for temporary data"
+    yield from _paths("dirs", dirs)
+
+
+def _catalog_directories(settings: Settings) -> Iterator[str]:
+    storage = settings.storage
+    if storage.catalog_dirs and not storage.dirs:
+        yield "catalog_dirs: a node needs a data directory too. Name one, or remove this setting"
+    data = {volume_of(path).absolute() for path in storage.dirs}
+    for path in storage.catalog_dirs:
+        if path.absolute() in data:
+            yield f"catalog_dirs: {path} is also a data directory. A drive has one role: remove it from one of the lists"
+    yield from _paths("catalog_dirs", storage.catalog_dirs)
+
+
+def _paths(name: str, dirs: Sequence[Path]) -> Iterator[str]:
     for path, times in Counter(path.absolute() for path in dirs).items():
         if times > 1:
-            yield f"dirs: {path} is given {times} times"
+            yield f"{name}: {path} is given {times} times"
     for path in map(volume_of, responding(dirs)):
         if not _is_utf8(path):
-            yield f"dirs: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
+            yield f"{name}: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
         elif wrong := _unreachable(path):
-            yield f"dirs: {wrong}"
+            yield f"{name}: {wrong}"
         elif os.path.exists(path):  # noqa: PTH110 - never raises
             if not path.is_dir():
-                yield f"dirs: {path} is not a directory"
+                yield f"{name}: {path} is not a directory"
         elif wrong := _misread(str(path)):
-            yield f"dirs: {str(path)!r} {wrong}"
+            yield f"{name}: {str(path)!r} {wrong}"
 
 
 def _volumes(settings: Settings) -> Iterator[str]:
@@ -354,6 +369,7 @@ def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:
 _RULES = (
     _throwaway,
     _directories,
+    _catalog_directories,
     _volumes,
     _addresses,
     _proxies,

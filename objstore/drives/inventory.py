@@ -16,6 +16,7 @@ from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.drives.directories import UNLISTED, DataDirectories
 from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.drive_roles import DriveRole, role_of
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.observability.metrics import Gauge
@@ -47,6 +48,10 @@ class KnownDrive(NamedTuple):
     mark: str
     absence: Absence | None
     report: DriveReport = DriveReport()
+
+    @property
+    def role(self) -> DriveRole:
+        return role_of(self.slot)
 
     @property
     def slowness(self) -> str:

@@ -12,8 +12,9 @@ import msgspec
 from objstore.cluster.control import writer as control_file
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite import file as catalog_file
+from objstore.model.drive_roles import role_of
 from objstore.sqlite.file import forget_cached, open_reader
-from objstore.storage.layout import IDENTITY_NAME, MARK_NAME, NODE_NAME
+from objstore.storage.layout import IDENTITY_FORMATS, IDENTITY_NAME, MARK_NAME, NODE_NAME
 
 __all__ = ["newer_file"]
 
@@ -29,6 +30,8 @@ class _Formatted(msgspec.Struct):
     """The version field that every JSON file in a data directory has, in all format versions."""
 
     format_version: int
+    drive_id: str = ""
+    """Only in the identity file, whose version depends on the drive's role."""
 
 
 def newer_file(directory: Path) -> str:
@@ -36,7 +39,8 @@ def newer_file(directory: Path) -> str:
     for name in (IDENTITY_NAME, MARK_NAME, NODE_NAME):
         with suppress(OSError, msgspec.DecodeError):
             record = msgspec.json.decode((directory / name).read_bytes(), type=_Formatted)
-            if record.format_version > _JSON_FORMAT:
+            known = IDENTITY_FORMATS[role_of(record.drive_id)] if record.drive_id else _JSON_FORMAT
+            if record.format_version > known:
                 return name
     for name, newest in _SQLITE.items():
         with suppress(OSError, apsw.Error):

@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 __all__ = [
     "BASE_LEVEL",
     "BATCHED_PURGES",
+    "CATALOG_DRIVES",
     "COMPRESSION",
     "DATA_GOALS",
     "DRIVE_TOLERANCE",
@@ -235,7 +236,11 @@ ROOT_KEY_ROTATION: Final = Feature("the rotation of root keys", 7, ())
 SMALL_CLUSTERS: Final = Feature("the catalog layouts of one and two nodes", 7, ())
 """An older coordinator would undo them. It reads them correctly, so they wait for the upgrade but do not raise the level."""
 
+CATALOG_DRIVES: Final = Feature("catalog drives", 7, ())
+"""Drive IDs with the prefix of `objstore.model.drive_roles`. An older release would store shards on such a drive."""
+
 FEATURES: Final = (
+    CATALOG_DRIVES,
     SMALL_CLUSTERS,
     ROOT_KEY_ROTATION,
     REVERSIBLE_STARTS,

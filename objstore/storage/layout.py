@@ -38,6 +38,7 @@ import msgspec
 import xxhash
 
 from objstore import machine
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, is_bucket_name
@@ -52,6 +53,7 @@ __all__ = [
     "BOOTSTRAP_NAME",
     "CLUSTER_SECRET_NAME",
     "HEARTBEAT_NAME",
+    "IDENTITY_FORMATS",
     "IDENTITY_NAME",
     "LAST_BACKUP_NAME",
     "MARK_NAME",
@@ -93,7 +95,8 @@ SWEEP_NAME: Final = f"{TMP_NAME}/sweep"
 TRASH_NAME: Final = "trash"
 QUARANTINE_NAME: Final = "quarantine"
 
-_FORMAT_VERSION: Final = 1
+IDENTITY_FORMATS: Final = {DATA_ROLE: 1, CATALOG_ROLE: 2}
+"""The format version of the identity file by role. It makes older releases refuse a catalog drive."""
 _FOREIGN_NAMES_MAX: Final = 100
 """A drive that has lost its identity file can hold millions of files, and the error names only a few."""
 _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
@@ -370,12 +373,13 @@ def _has_files(path: Path) -> bool:
 
 
 def _encode_identity(identity: DriveIdentity) -> bytes:
+    version = IDENTITY_FORMATS[role_of(identity.drive_id)]
     record = _IdentityFile(
-        _FORMAT_VERSION,
+        version,
         identity.cluster_id,
         identity.drive_id,
         identity.created,
-        _checksum(_FORMAT_VERSION, identity),
+        _checksum(version, identity),
     )
     return msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"
 
@@ -385,7 +389,7 @@ def _decode_identity(data: bytes, directory: Path) -> DriveIdentity:
         record = msgspec.json.decode(data, type=_IdentityFile)
     except msgspec.DecodeError as error:
         raise _unavailable("drive identity file is damaged", directory, error) from error
-    if record.format_version != _FORMAT_VERSION:
+    if record.format_version != IDENTITY_FORMATS[role_of(record.drive_id)]:
         raise DriveUnavailable(
             "drive was formatted by an incompatible objstore version",
             drive=str(directory),

@@ -234,6 +234,7 @@ declare namespace Api {
     mark: string;
     next_step: string;
     slowness: string;
+    role: "catalog" | "data";
   };
   type Error = {
     code: string;

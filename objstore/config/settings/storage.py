@@ -24,6 +24,14 @@ class StorageSettings:
         flag="",
         danger="Two directories on one disk count as two drives, but fail together.",
     )
+    catalog_dirs: tuple[Path, ...] = per_node(
+        Kind.PATHS,
+        "Directories on SSDs, one per drive, that hold catalog replicas and no shards. They speed up listings, lookups and "
+        "small objects of a store on hard disks. To stop using one, run `objstore-node drive retire` first.",
+        default=(),
+        flag="--catalog-dir",
+        danger="Release 0.5.0 cannot open a store that has had a catalog drive.",
+    )
     store_id: str = per_node(
         Kind.TEXT,
         "Start only if the directories contain the store with this ID (`cluster_id` in `/_/health/cluster`). This prevents a "
@@ -198,6 +206,11 @@ class StorageSettings:
         default=0,
         danger="If the reserve is too small, the catalog can run out of space, and then deletes fail too.",
     )
+
+    @property
+    def all_dirs(self) -> tuple[Path, ...]:
+        """The data directories, followed by the catalog directories."""
+        return (*self.dirs, *self.catalog_dirs)
 
     @property
     def fixed_compression(self) -> dict[str, bool]:
