@@ -23,9 +23,9 @@ from objstore import machine, timeouts
 from objstore.config.platforms import refuse_on_windows
 from objstore.config.volumes import STORE_NAME, hung_error, store_directories
 from objstore.model.startup import EXIT_STARTUP_ERROR
-from objstore.survey import await_server, leaving_out
+from objstore.survey import await_server, guarded, leaving_out
 
-__all__ = ["reach_directories", "watching"]
+__all__ = ["reach_directories", "reach_store", "watching"]
 
 _IDENTITY: Final = "objstore-drive.json"
 _PROBE: Final = """
@@ -56,13 +56,33 @@ def reach_directories(
     """
     refuse_on_windows("a command on a data directory")
     hung = _find_hung(volumes)
-    working = [volume for volume in volumes if volume not in hung]
-    if hung and not (tolerates_hung and working):
+    if hung and not (tolerates_hung and set(volumes).difference(hung)):
         raise hung_error(hung)
+    with _without(hung, volumes):
+        yield store_directories(volumes, imports_minio=imports_minio)
+
+
+@contextmanager
+def reach_store(volumes: Sequence[Path]) -> Iterator[tuple[tuple[Path, ...], tuple[Path, ...]]]:
+    """Yield the data directories and the catalog directories of a store, of which some may hang.
+
+    `volumes` may include catalog directories. The others are found through the store marks.
+    """
+    from objstore.drives.catalog_paths import with_catalog_drives  # noqa: PLC0415 - keeps --help fast
+
+    with reach_directories(volumes, tolerates_hung=True) as given:
+        data, catalog = with_catalog_drives(given)
+        found = [directory for directory in catalog if directory not in given]
+        with _without(_find_hung(found), found):
+            yield data, tuple(map(guarded, catalog))
+
+
+@contextmanager
+def _without(hung: Sequence[Path], volumes: Sequence[Path]) -> Iterator[None]:
     for volume in hung:
         click.echo(f"Continuing without {volume}.", err=True)
-    with leaving_out(hung), watching(working):
-        yield store_directories(volumes, imports_minio=imports_minio)
+    with leaving_out(hung), watching([volume for volume in volumes if volume not in hung]):
+        yield
 
 
 @contextmanager

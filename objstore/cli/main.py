@@ -481,12 +481,12 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_js
 @json_option
 def check_command(dirs: tuple[Path, ...], *, is_json: bool) -> int:
     from objstore.cli.cluster.check import print_check  # noqa: PLC0415 - see the module docstring
-    from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
+    from objstore.cli.directories import reach_store  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
-        with reach_directories(dirs, tolerates_hung=True) as directories:
-            result = check_store(directories)
+        with reach_store(dirs) as (data, catalog):
+            result = check_store([*data, *catalog])
     except StartupError as error:
         return print_startup_error(error, "objstore-node check cannot open the store:")
     return print_check(result, is_json=is_json)

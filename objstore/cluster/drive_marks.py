@@ -5,11 +5,11 @@ A mark names a drive incarnation. A replacement has a new ID, so it takes the ol
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, TypeAlias
 
 from objstore.cluster.control.keys import DRIVE_MARKS
-from objstore.cluster.control.store import ControlStore
+from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.names import DriveId
 
 __all__ = [
@@ -18,6 +18,7 @@ __all__ = [
     "RETIRED",
     "Marks",
     "keep_retired",
+    "marks_in",
     "read_marks",
     "write_mark",
 ]
@@ -33,7 +34,10 @@ Marks: TypeAlias = Mapping[DriveId, str]
 
 
 async def read_marks(control: ControlStore) -> dict[DriveId, str]:
-    items = await control.list(DRIVE_MARKS)
+    return marks_in(await control.list(DRIVE_MARKS))
+
+
+def marks_in(items: Iterable[Item]) -> dict[DriveId, str]:
     return {DriveId(item.key.removeprefix(DRIVE_MARKS)): item.value.decode() for item in items}
 
 

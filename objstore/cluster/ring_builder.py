@@ -4,6 +4,9 @@ Each new ring keeps as many assignments of the previous one as it can. `replicat
 
 Only the data ring is weighted by capacity. The metadata ring is not, because the catalog's load consists of requests and fsyncs,
 which do not scale with a drive's size. Also, a witness node with a small drive must hold its full share of catalog replicas.
+
+Catalog drives never enter the data ring. The data drives alone decide the width of the metadata ring and its nodes. The catalog
+drives of those nodes are then added, and `objstore.placement.shares` gives them all the replicas that they can hold.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import OUT, RETIRED, Marks, read_marks
 from objstore.cluster.drive_records import DRIVES, nodes_of, records_in, slot_of
+from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import (
     ABSENT,
@@ -33,6 +37,7 @@ from objstore.cluster.nodes import (
 from objstore.cluster.ring_stripes import assign_striped
 from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
 from objstore.cluster.tolerance import domains_needed, drive_tolerance_for, read_tolerance
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError
 from objstore.model.features import DRIVE_TOLERANCE, SMALL_CLUSTERS
 from objstore.model.names import DriveId, NodeId
@@ -98,6 +103,20 @@ class ReplicaRule(NamedTuple):
             return _TWO_ON_EACH
         return min(METADATA_WIDTH, domains_count)
 
+    def with_catalog_drives(
+        self, members: tuple[Member, ...], catalog: Iterable[Member], width: int
+    ) -> tuple[Member, ...]:
+        """Add the unmarked catalog drives. They relieve marked data drives, unless a node or a zone would then hold more."""
+        added = [member for member in catalog if member.drive not in self.marks]
+        if not added:
+            return members
+        members = sort_members([*members, *added])
+        for drive in sorted(self.marks):
+            others = tuple(member for member in members if member.drive != drive)
+            if len(others) >= width and _caps(others, width) == _caps(members, width):
+                members = others
+        return members
+
     def unmarked(self, members: tuple[Member, ...]) -> tuple[Member, ...]:
         """Leave out the marked drives, retired ones first, as long as the others can hold as many replicas.
 
@@ -112,12 +131,23 @@ class ReplicaRule(NamedTuple):
         return members
 
 
+def _caps(members: Sequence[Member], width: int) -> tuple[int, int, int]:
+    domains = find_domains(members, width=width)
+    return domains.node_cap, domains.zone_cap, min(width, domains.nodes_count)
+
+
+def _by_role(members: Sequence[Member]) -> tuple[tuple[Member, ...], tuple[Member, ...]]:
+    """Return the data drives and the catalog drives."""
+    catalog = tuple(member for member in members if is_catalog_drive(member.drive))
+    return tuple(member for member in members if member not in catalog), catalog
+
+
 async def _replica_rule(
     control: ControlStore, data_drives: Sequence[Member], *, is_dry_run: bool = False
 ) -> ReplicaRule:
     """Read the rule. `data_drives` include those that are offline, because they are expected to return or to be replaced."""
     marks = await read_marks(control)
-    expected = [member for member in data_drives if marks.get(member.drive) != RETIRED]
+    expected = [member for member in _by_role(data_drives)[0] if marks.get(member.drive) != RETIRED]
     drive_tolerance = await drive_tolerance_for(control, expected)
     if drive_tolerance > 1 and not is_dry_run:
         await FeatureGate(control).require(DRIVE_TOLERANCE)
@@ -173,7 +203,7 @@ async def data_members(
     receive data. A dry run passes a `change`, which is applied to each node record first, or other `marks` than the stored ones.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
-    nodes = await nodes_of(control, slot_of)
+    nodes = {s: n for s, n in (await nodes_of(control, slot_of)).items() if not is_catalog_drive(s)}
     marks = await read_marks(control) if marks is None else marks
     # If a replacement has not yet deleted the old record of its slot, the later record counts.
     drives = {slot_of(one): one.drive_id for one in records_in(await control.list(DRIVES)).values()}
@@ -186,7 +216,7 @@ async def data_members(
     new = [
         Member(slot, NodeId(""), ONE_ZONE)
         for slot in {*slots, *(slot for slot, node in nodes.items() if node in registered)}
-        if slot not in known and nodes.get(slot) not in removed
+        if slot not in known and nodes.get(slot) not in removed and not is_catalog_drive(slot)
     ]
     draining = set(marked)
     # The only node with drives keeps the data, whatever its record says.
@@ -209,11 +239,14 @@ async def local_metadata_ring(
     nodes = await nodes_of(control, lambda record: record.drive_id)
     known = () if newest is None else newest.members
     others = [member for member in known if nodes.get(member.drive, node) != node]
-    local = [Member(drive, node, ONE_ZONE) for drive in drives]
+    twins = await read_twins(control)
+    local = [Member(drive, node, ONE_ZONE) for drive in drives if drive not in twins]
     members = in_domains([*others, *local], nodes, await zones_of(control), alone="site")
     rule = await _replica_rule(control, members)
+    members, catalog = _by_role(members)
     members = rule.unmarked(members)
     width = max(METADATA_WIDTH, rule.replicas(members))
+    members = rule.with_catalog_drives(members, catalog, width)
     return next_ring(newest, members, partitions=METADATA_PARTITIONS, width=width)
 
 
@@ -233,15 +266,16 @@ async def cluster_metadata_ring(
     nodes = {node: change(record) for node, record in (await list_nodes(control)).items()}
     # A node that has not registered yet may have drives, so the first ring waits for it.
     gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())
+    twins = await read_twins(control)
     members = sort_members(
         Member(drive, record.node, nodes[record.node].zone)
         for drive, record in records_in(await control.list(DRIVES)).items()
-        if record.node in nodes
+        if record.node in nodes and drive not in twins
     )
     storing = {
         n for n, one in nodes.items() if WITNESS not in one.roles and one.out in {"", ABSENT}
     }
-    data_drives = [member for member in members if member.node in storing]
+    data_drives = [member for member in _by_role(members)[0] if member.node in storing]
     rule = await _replica_rule(control, data_drives, is_dry_run=is_dry_run)
     rule = rule._replace(has_older_nodes=bool(older_nodes(nodes.values())))
     drained = {node for node, record in nodes.items() if record.out == DRAINED}
@@ -298,6 +332,7 @@ def ring_of_nodes(
     tolerance 2, if five are available). The nodes in `drained` are kept first, because a node that is being drained is still
     running. A node in `out` that has already left is never added back, because it may be permanently lost.
     """
+    members, catalog = _by_role(members)
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
     staying = nodes.difference(out)
@@ -311,6 +346,8 @@ def ring_of_nodes(
     tiebreakers = {node for node in reserve if node in drained or _has_only_fifth(newest, node)}
     if with_fifth := _pair_with_tiebreaker(members, rule, staying & tiebreakers):
         members, width = with_fifth, _WIDE
+        staying -= tiebreakers
+    members = rule.with_catalog_drives(members, (m for m in catalog if m.node in staying), width)
     return next_ring(
         newest,
         members,

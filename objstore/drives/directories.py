@@ -1,6 +1,7 @@
 """The data directories of a node, opened according to the `startup_plan`.
 
-With a replicated catalog, no directory has a special role.
+With a replicated catalog, no position in the list is special. A catalog directory is opened like a data directory, but its drive
+never enters the data ring (`objstore.model.drive_roles`).
 
 A data directory holds one drive. Its *slot* is its permanent name in the data placement rings. Its drive ID changes whenever the
 directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one. Drives are
@@ -41,7 +42,14 @@ from objstore.cluster.drive_records import (
     same_directory,
     slot_of,
 )
-from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level, mark_new_store
+from objstore.cluster.drive_twins import record_twins
+from objstore.cluster.feature_level import (
+    LEVEL_KEY,
+    FeatureGate,
+    check_level,
+    join_level,
+    mark_new_store,
+)
 from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
@@ -55,8 +63,11 @@ from objstore.drives.startup_plan import (
 )
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.machine import user_name
+from objstore.machine.disks import disks_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.model.errors import DriveUnavailable, StorageFull
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, new_drive_id, role_of
+from objstore.model.errors import DriveUnavailable, StorageFull, UpgradeIncomplete
+from objstore.model.features import CATALOG_DRIVES
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
@@ -114,6 +125,11 @@ class DataDirectory(Struct):
     databases: Sequence[str] = _DATABASES
     """Names of the SQLite files that the directory must contain. If one is missing, the drive's catalog is treated as lost."""
     is_shared: bool = False
+    role: DriveRole = DATA_ROLE
+    disks: frozenset[str] = frozenset()
+    """The physical devices under the directory when it was last opened."""
+    twin: str = ""
+    """For a catalog drive, another directory on the same device. The catalog drive then gets no replicas."""
 
     @property
     def path(self) -> str:
@@ -131,7 +147,9 @@ class DataDirectories:
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
         self.listed = [
-            DataDirectory(guarded(Path(planned.path)), is_shared=settings.is_shared)
+            DataDirectory(
+                guarded(Path(planned.path)), is_shared=settings.is_shared, role=planned.role
+            )
             for planned in plan.places
         ]
         self.drives: dict[DriveId, Drive] = {}
@@ -158,13 +176,14 @@ class DataDirectories:
         self._system = system
 
     @classmethod
-    def find(
+    def find(  # noqa: PLR0913 - the directories, and how to open them
         cls,
         directories: Sequence[Path],
         clock: Clock,
         settings: DriveSettings,
         system: System,
         *,
+        catalog_dirs: Sequence[Path] = (),
         wanted: str = "",
         keeps_layout: bool = False,
     ) -> Self:
@@ -173,9 +192,14 @@ class DataDirectories:
         `wanted`, if set, is the store ID that the directories must have. If `keeps_layout` is True, no drive will be added,
         replaced or reinitialized. This call blocks.
         """
-        seen, known = discover_directories(directories, store=wanted, is_shared=settings.is_shared)
+        seen, known = discover_directories(
+            directories, catalog_dirs=catalog_dirs, store=wanted, is_shared=settings.is_shared
+        )
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
+
+    def paths(self, role: DriveRole) -> tuple[Path, ...]:
+        return tuple(one.directory for one in self.listed if one.role == role)
 
     @property
     def offline(self) -> Mapping[str, str]:
@@ -215,6 +239,7 @@ class DataDirectories:
         records = await self._claim_records(control)
         if self._is_bootstrap and not records:
             await mark_new_store(control)
+        await self._require_level(control)
         for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             known = records.get(planned.replaces)
             if data_dir.drive is None and planned.action in {Action.FORMAT, Action.REINITIALIZE}:
@@ -241,6 +266,22 @@ class DataDirectories:
             await record_node(control, self.node_id, _with_storage_role)
             await join_level(control, self.node_id)
         return fresh
+
+    async def _require_level(self, control: ControlStore) -> None:
+        """Raise the feature level before a catalog drive is recorded. Raises `StartupError` if another node is too old."""
+        gate = FeatureGate(control)
+        if not self.paths(CATALOG_ROLE) or await gate.level() >= CATALOG_DRIVES.level:
+            return
+        await join_level(control, self.node_id)
+        try:
+            await gate.require(CATALOG_DRIVES)
+        except UpgradeIncomplete as error:
+            older = [one for one in (await gate.status()).outdated if not one.is_removed]
+            raise StartupError(
+                f"catalog_dirs: catalog drives need cluster feature level {CATALOG_DRIVES.level}, and these nodes run an older "
+                f"version: {', '.join(one.address or one.node_id for one in older)}",
+                next_step="start this node without catalog_dirs, and add the setting when all nodes are upgraded",
+            ) from error
 
     def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
         """Give a directory its slot (its name in the placement ring), and register its drive under that name in `self.drives`.
@@ -341,8 +382,12 @@ class DataDirectories:
             raise FileNotFoundError(data_dir.path)  # It was unmounted a moment ago.
         if read_node(data_dir.directory, self.cluster_id) != self.node_id:
             write_node(data_dir.directory, self.cluster_id, self.node_id)
-        paths = (*(data_dir.path for data_dir in self.listed), *self.unlisted.values())
-        write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
+        paths = [(one.role, one.path) for one in self.listed]
+        paths += [(role_of(drive), path) for drive, path in self.unlisted.items()]
+        data = tuple(path for role, path in paths if role == DATA_ROLE)
+        catalog = tuple(path for role, path in paths if role == CATALOG_ROLE)
+        mark = StoreMark(data_dir.drive_id, self._run, is_closed, data, catalog)
+        write_mark(data_dir.directory, mark)
 
     def finish_bootstrap(self) -> None:
         """Delete the file on each drive that marks the first startup as unfinished. Raises `StartupError`.
@@ -385,6 +430,7 @@ class DataDirectories:
             data_dir.is_suspect,
             self.node_id,
         )
+        await record_twins(control, self.listed)
         await keep_retired(control, data_dir.former_id, data_dir.drive_id)
         data_dir.former_id = _NO_DRIVE
         data = msgspec.json.encode(record)
@@ -411,10 +457,9 @@ class DataDirectories:
 
     def format(self, data_dir: DataDirectory) -> None:
         """Format a blank directory as a new drive and open it. Raises `StartupError` or `DriveUnavailable`. This call blocks."""
-        identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         format_drive(
             data_dir.directory,
-            identity,
+            self._new_identity(data_dir),
             is_bootstrap=self._is_bootstrap,
             is_shared=data_dir.is_shared,
         )
@@ -432,7 +477,6 @@ class DataDirectories:
         A crash during this call is safe. It leaves either a drive without a catalog, which is reinitialized again, or a drive
         that the control store does not know, which is treated as new. Raises `DriveUnavailable`.
         """
-        identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         data_dir.former_id = data_dir.former_id or data_dir.drive_id
         # Remove each database before its WAL: a WAL without its database is ignored.
         names = [name + end for name in _DATABASES for end in _DATABASE_SUFFIXES]
@@ -440,12 +484,16 @@ class DataDirectories:
             remove_files(data_dir.directory, names)
         else:
             quarantine_files(data_dir.directory, names, mark=data_dir.drive_id)
-        replace_identity(data_dir.directory, identity)
+        replace_identity(data_dir.directory, self._new_identity(data_dir))
         data_dir.is_suspect = False
         self._open(data_dir)
         if data_dir.drive is None:
             raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
         data_dir.is_damaged = False
+
+    def _new_identity(self, data_dir: DataDirectory) -> DriveIdentity:
+        drive = new_drive_id(data_dir.role, os.urandom(8))
+        return DriveIdentity(self.cluster_id, drive, self.clock.now())
 
     def reopen(self, data_dir: DataDirectory) -> None:
         """Reopen an offline drive. Raises `DriveUnavailable` if that fails or the drive ID has changed. This call blocks."""
@@ -461,6 +509,7 @@ class DataDirectories:
     def _open(self, data_dir: DataDirectory, *, expected: DriveId | None = None) -> None:
         try:
             status = attempt(data_dir.directory, data_dir.directory.stat)
+            disks = attempt(data_dir.directory, partial(disks_of, data_dir.directory))
             opening = partial(
                 PosixDrive.open,
                 data_dir.directory,
@@ -479,7 +528,7 @@ class DataDirectories:
             return
         data_dir.drive, data_dir.drive_id = drive, drive.drive_id
         data_dir.cause, data_dir.failed_mount = "", None
-        data_dir.device, data_dir.inode = status.st_dev, status.st_ino
+        data_dir.device, data_dir.inode, data_dir.disks = status.st_dev, status.st_ino, disks
 
 
 def _with_storage_role(record: NodeRecord) -> NodeRecord:

@@ -12,12 +12,14 @@ from typing import Final, NamedTuple
 
 import apsw
 import msgspec
+from msgspec.structs import replace
 
 from objstore import machine
-from objstore.cluster.control.keys import MEMBERS_KEY, TERM_KEY
+from objstore.cluster.control.keys import DRIVE_MARKS, MEMBERS_KEY, TERM_KEY
 from objstore.cluster.control.reader import CACHE_KIB, ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
+from objstore.cluster.drive_marks import marks_in
 from objstore.cluster.drive_records import (
     DRIVES,
     RUNS,
@@ -32,13 +34,15 @@ from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
 from objstore.drives.newer_files import newer_file
-from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
+from objstore.drives.startup_facts import NO_NODE, DirectoryProbe, RecordedLayout
+from objstore.drives.startup_plan import most_common_node
 from objstore.free_space import space_of
 from objstore.machine import user_name
 from objstore.machine.mounts import read_mounts
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.model.system_entries import is_system_entry
@@ -75,6 +79,7 @@ class ControlCopy(NamedTuple):
     runs: Runs
     cluster: str = ""
     addresses: Mapping[NodeId, str] = {}
+    marked: frozenset[DriveId] = frozenset()
 
 
 class _Drive(NamedTuple):
@@ -92,15 +97,17 @@ def discover_directories(
     directories: Sequence[Path],
     remote: ControlCopy | None = None,
     *,
+    catalog_dirs: Sequence[Path] = (),
     own: NodeId = NO_NODE,
     store: str = "",
     is_shared: bool = False,
 ) -> tuple[list[DirectoryProbe], RecordedLayout | None]:
-    """Inspect each data directory, and read the recorded drive layout from the newest control store copy among them.
+    """Inspect each directory, and read the recorded drive layout from the newest control store copy among them.
 
     A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`. `store` defaults to
     the store of most drives. A disk of another store or node, or a second copy of a drive, is reported as unusable. Blocks.
     """
+    data_count, directories = len(directories), [*directories, *catalog_dirs]
     labels = read_labels(directories)
     store = store or main_store(labels)
     strays: dict[Path, str] = {}
@@ -130,6 +137,7 @@ def discover_directories(
         else {}
     )
     probes = [_probe(directory, drives, records, neighbours) for directory in directories]
+    probes[data_count:] = [replace(one, role=CATALOG_ROLE) for one in probes[data_count:]]
     if newest is None:
         return probes, None
     local = (at for at in directories if at not in strays)
@@ -137,6 +145,7 @@ def discover_directories(
         node=node,
         is_replicated=newest.is_replicated,
         members={drive: record.path for drive, record in records.items()},
+        marked=newest.marked,
         control=newest.control,
         groups=_voter_sets(local) if newest.is_replicated and remote is None else frozenset(),
         is_complete=newest.is_complete,
@@ -256,6 +265,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
         records=records_in(reader.list(DRIVES, after="", limit=0)),
         runs=Runs() if runs is None else msgspec.json.decode(runs.value, type=Runs),
         cluster="" if cluster is None else cluster.value.decode(),
+        marked=frozenset(marks_in(reader.list(DRIVE_MARKS, after="", limit=0))),
     )
 
 
@@ -330,7 +340,7 @@ def _probe(
         has_control=drive.copy is not None,
         has_catalog=_has_content(directory / CATALOG_FILE_NAME),
         is_bootstrap=found is None and _exists(directory / BOOTSTRAP_NAME),
-        siblings=tuple(near.union(() if found is None else found[0].directories)),
+        siblings=tuple(near.union(() if found is None else found[0].paths)),
         cluster="" if drive.copy is not None else cluster_known_in(directory),
     )
 
@@ -390,7 +400,7 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
         return "", frozenset()
     mark = read_mark(directory, identity.drive_id)
     if mark is not None:
-        return identity.cluster_id, frozenset(mark[0].directories)
+        return identity.cluster_id, frozenset(mark[0].paths)
     copy, _ = _copy_in(directory)
     records = {} if copy is None else copy.records
     return identity.cluster_id, frozenset(record.path for record in records.values())

@@ -47,7 +47,8 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
 
 def fit_connections(settings: Settings) -> Settings:
     """Lower the default connection limit if it does not fit. A quarter of the descriptors stays for shard files and peers."""
-    fit, wanted = connections_that_fit(len(settings.storage.dirs)), settings.listen.connections_max
+    fit = connections_that_fit(len(settings.storage.all_dirs))
+    wanted = settings.listen.connections_max
     if not 0 < fit < wanted or wanted != ListenSettings().connections_max:
         return settings
     return replace(settings, listen=replace(settings.listen, connections_max=fit - fit // 4))
@@ -60,7 +61,7 @@ def connections_that_fit(directories: int) -> int:
 
 def drive_settings(settings: Settings) -> DriveSettings:
     """Return the drive settings. Each drive's cache of open shard files gets an equal share of the spare file descriptors."""
-    storage, directories = settings.storage, max(1, len(settings.storage.dirs))
+    storage, directories = settings.storage, max(1, len(settings.storage.all_dirs))
     left = machine.open_files_limit() - _needed(settings.listen.connections_max, directories)
     return DriveSettings(
         is_shared=settings.storage.bucket_directories,

@@ -77,7 +77,7 @@ def misplacement(
 ) -> str:
     """Say where a disk belongs, or return "" if it belongs to this `store` and `node`. A standalone server passes no node."""
     if label.store != store:
-        paths = ", ".join(label.mark.directories) or "unknown"
+        paths = ", ".join(label.mark.paths) or "unknown"
         return f"it holds a drive of a different store ({label.store}, with the directories {paths}): move the disk back"
     record = records.get(label.drive)
     holder = label.node if record is None else record.node

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from functools import partial
+from itertools import filterfalse
 from typing import Final
 
 from objstore.cluster.control.keys import FOUNDED
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
+from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, read_rings
 from objstore.cluster.tolerance import domains_needed, read_tolerance
@@ -25,6 +27,7 @@ from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.packed_records import PackingPermit
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, Ring
@@ -83,17 +86,19 @@ class NodeReplicas(ReplicaStores):
         """Distribute the catalog replicas over this node's `drives` and the drives of any other nodes.
 
         If the set of drives has changed, a new version of the metadata ring is published. Drives that are no longer configured on
-        this node are dropped from the ring. They stay only if `drives` has fewer drives than a partition has replicas.
+        this node are dropped from the ring. They stay only if `drives` has fewer data drives than a partition has replicas.
         """
-        if len(drives) < domains_needed(await read_tolerance(self._control)):
-            drives = [*drives, *self._unlisted]
+        data_count = sum(not is_catalog_drive(drive) for drive in drives)
+        if data_count < domains_needed(await read_tolerance(self._control)):
+            drives = [*drives, *filterfalse(is_catalog_drive, self._unlisted)]
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
         rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
+        marks = await read_marks(self._control)
         # A marked drive may return, so it keeps its vote until another replica has taken over.
         self.coordinator.away = frozenset(
-            map(ReplicaId, (*self._unlisted, *await read_marks(self._control)))
+            map(ReplicaId, (*self._unlisted, *marks, *await read_twins(self._control)))
         )
         self.coordinator.want(_replicas(self._ring))
         has_others = len(self._ring.members) > len(drives)

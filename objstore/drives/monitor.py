@@ -49,6 +49,7 @@ from objstore.free_space import EXHAUSTED, space_of
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.replicas.trust import is_damage, is_failure
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
@@ -370,6 +371,8 @@ class DriveMonitor:
         """Follow an offline drive of this node to its new path. For any other disk, raise an error that says where it belongs."""
         dirs = self._dirs
         moved = next((each for each in dirs.listed if each.drive_id == found.drive), None)
+        if (role := role_of(found.drive)) != data_dir.role and found.store == dirs.cluster_id:
+            raise DriveUnavailable(f"it holds a {role} drive, but is a {data_dir.role} directory")
         if moved is not None and moved.drive is None:
             if await asyncio.to_thread(check_directory, moved) is not DriveState.FINE:
                 data_dir.directory, moved.directory = moved.directory, data_dir.directory

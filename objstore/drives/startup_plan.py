@@ -14,6 +14,8 @@ present, startup fails with an error that gives the cause and the operator's nex
 
 With an unreplicated catalog, startup needs the directory that holds it. With a replicated catalog, it needs a majority of the
 drives of every partition, so a store with three directories can start with any two, but not with one.
+
+Data directories are matched only to data drives, and catalog directories only to catalog drives (`catalog_plan`).
 """
 
 from __future__ import annotations
@@ -27,6 +29,13 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from objstore.drives.catalog_plan import (
+    reject_lost_data_drives,
+    reject_unreplicated_catalog_drives,
+    reject_wrong_roles,
+)
+from objstore.drives.startup_facts import NO_DRIVE, NO_NODE, DirectoryProbe, RecordedLayout
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
 from objstore.survey import HANGS
@@ -35,19 +44,15 @@ __all__ = [
     "OUTDATED",
     "Action",
     "DirectoryPlan",
-    "DirectoryProbe",
     "Freshness",
-    "RecordedLayout",
     "StartupPlan",
     "decide",
     "most_common_node",
     "without_layout_changes",
 ]
 
-NO_DRIVE: Final = DriveId("")
-NO_NODE: Final = NodeId("")
 REPLICATED_MIN: Final = 3
-"""Minimum number of directories for a replicated catalog."""
+"""Minimum number of data directories for a replicated catalog."""
 
 
 _MISSING = "its drive is not there: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
@@ -60,74 +65,6 @@ class Freshness(Enum):
     CURRENT = "up to date"
     LIVE_COPY = "a copy that was made while the server was running"
     STALE = "an outdated copy"
-
-
-class DirectoryProbe(Struct, frozen=True, kw_only=True):
-    """What startup found in one configured data directory, before it changed anything."""
-
-    path: str
-    real: str
-    cause: str = ""
-    """Why the directory is unusable; empty if it is usable."""
-    newer: str = ""
-    """Name of a file in the directory whose format is too new for this release; empty if there is none."""
-    store: str = ""
-    """ID of the store that the directory belongs to; empty for a blank directory."""
-    drive: DriveId = NO_DRIVE
-    node: NodeId = NO_NODE
-    """ID of the node that last used this directory; empty if none is recorded."""
-    run: int = 0
-    """The run number of the last server start that used this drive; 0 if none is recorded.
-
-    Each server start gets a higher run number. A drive with a lower number than the control store expects is an outdated copy.
-    """
-    is_closed: bool = True
-    """Whether the server shut down cleanly when it last used this drive. Also True if the drive records no server start."""
-    is_copied: bool = False
-    """Whether the directory is a copy of the one that the server last used, as shown by a changed inode number."""
-    has_control: bool = False
-    """Whether the directory holds a readable copy of the control store."""
-    has_catalog: bool = False
-    is_bootstrap: bool = False
-    """Whether the drive was formatted during a first startup that did not finish. Such a drive holds no data yet."""
-    is_of_other_user: bool = False
-    """Whether the directory is unusable because it, or the file that holds its drive ID, belongs to another user."""
-    is_prepared: bool = False
-    """Whether a blank directory is safe to format.
-
-    True for a known data directory whose contents were deleted, and for the root of a mounted filesystem. Any other blank
-    directory may be a missing mount.
-    """
-    missing_mount_hint: str = ""
-    """A message that explains why this blank directory is probably a missing mount; empty if nothing suggests that."""
-    siblings: tuple[str, ...] = ()
-    """Paths of data directories of the same store. They come from a list on this drive and from a scan of nearby directories."""
-    cluster: str = ""
-    """The cluster ID from the directory's local copy of a cluster's control store; empty if it has no such copy."""
-
-
-class RecordedLayout(Struct, frozen=True, kw_only=True):
-    """The drives and replica sets that startup expects to find, as recorded in the control store and the catalog files."""
-
-    node: NodeId = NO_NODE
-    """ID of the node that the data directories belong to."""
-    is_replicated: bool
-    members: Mapping[DriveId, str]
-    """The last known path of each drive of this node."""
-    control: frozenset[DriveId] = frozenset()
-    """The drives that hold a copy of the control store. Startup needs a majority of them."""
-    groups: frozenset[frozenset[DriveId]] = frozenset()
-    """The replica sets of the catalog partitions, each given as a set of drives. Startup needs a majority of each set."""
-    is_complete: bool = True
-    """Whether the store's first startup has finished. If it has, a catalog must exist."""
-    run: int = 0
-    """The latest run number in the control store. Run numbers count the server's starts."""
-    runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """For each drive, the run number (a counter of server starts) of the last start that used it."""
-    cluster: str = ""
-    """ID of the cluster that the store has joined; empty for a standalone store."""
-    is_partial: bool = False
-    """Whether other nodes hold replicas too, so that startup cannot check the majorities."""
 
 
 class Action(Enum):
@@ -145,6 +82,7 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
 
     path: str
     action: Action
+    role: DriveRole = DATA_ROLE
     drive: DriveId = NO_DRIVE
     """ID of the drive that is in the directory or, if the directory is offline, is expected there."""
     replaces: DriveId = NO_DRIVE
@@ -194,10 +132,26 @@ def decide(
     store = _one_store(probes, wanted)
     if known is not None and known.cluster:
         raise _cluster_error(probes)
+    reject_wrong_roles(probes, known)
+    plan = _plan(probes, store, known)
+    reject_unreplicated_catalog_drives(probes, is_replicated=plan.is_replicated)
+    roles = {s.path: s.role for s in probes}
+    return replace(plan, places=tuple(replace(p, role=roles[p.path]) for p in plan.places))
+
+
+def _plan(
+    probes: Sequence[DirectoryProbe], store: str, known: RecordedLayout | None
+) -> StartupPlan:
     node = most_common_node(s.node for s in probes) or (NO_NODE if known is None else known.node)
     if known is None or not known.is_complete:
         return replace(_bootstrap(probes, store, known), node=node)
-    places, unlisted = _assign(probes, known)
+    assigned: dict[str, DirectoryPlan] = {}
+    unlisted: dict[DriveId, str] = {}
+    for role in (DATA_ROLE, CATALOG_ROLE):
+        found, missing = _assign(probes, known, role)
+        assigned |= found
+        unlisted |= missing
+    places = tuple(assigned[s.path] for s in probes)
     plan = StartupPlan(
         store=store,
         node=node,
@@ -210,6 +164,7 @@ def decide(
     )
     if known.is_replicated:
         _require_majorities(probes, known, places)
+        reject_lost_data_drives(probes, known)
         return plan
     return _plan_unreplicated(probes, known, plan)
 
@@ -314,10 +269,14 @@ def _bootstrap(
         DirectoryPlan(path=s.path, action=Action.OPEN if s.drive else Action.FORMAT, drive=s.drive)
         for s in sorted(probes, key=lambda s: not s.has_control)
     ]
-    is_replicated = len(probes) >= REPLICATED_MIN or (known is not None and known.is_replicated)
+    is_replicated = _has_enough_to_replicate(probes) or (known is not None and known.is_replicated)
     return StartupPlan(
         store=store, is_bootstrap=True, is_replicated=is_replicated, places=tuple(places)
     )
+
+
+def _has_enough_to_replicate(probes: Iterable[DirectoryProbe]) -> bool:
+    return sum(s.role == DATA_ROLE for s in probes) >= REPLICATED_MIN
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
@@ -393,14 +352,14 @@ def _reject_unmounted(probes: Iterable[DirectoryProbe]) -> None:
 
 
 def _assign(
-    probes: Sequence[DirectoryProbe], known: RecordedLayout
-) -> tuple[tuple[DirectoryPlan, ...], dict[DriveId, str]]:
-    """Match directories to the recorded drives. Return the action for each directory, and the drives that were not found."""
+    probes: Sequence[DirectoryProbe], known: RecordedLayout, role: DriveRole
+) -> tuple[dict[str, DirectoryPlan], dict[DriveId, str]]:
+    """Match the directories of one role to its recorded drives. Return the actions by path, and the missing drives."""
     present = {s.drive for s in probes}
-    missing = {drive: path for drive, path in known.members.items() if drive not in present}
+    missing = {d: at for d, at in known.members.items() if d not in present and role_of(d) == role}
     places: dict[str, DirectoryPlan] = {}
     newcomers = []
-    for s in probes:
+    for s in (s for s in probes if s.role == role):
         was_here = _missing_at(s.path, probes, known, missing)
         if s.drive in known.members:
             places[s.path] = _plan_member(s, probes, known)
@@ -415,7 +374,7 @@ def _assign(
         replaced = next(iter(missing), NO_DRIVE)
         missing.pop(replaced, None)
         places[s.path] = _plan_new(s, replaced)
-    return tuple(places[s.path] for s in probes), missing
+    return places, missing
 
 
 def _missing_at(
@@ -528,7 +487,7 @@ def _plan_unreplicated(
     )
     places = (first, *(planned for planned in plan.places if planned.path != primary.path))
     offline = [planned for planned in places if planned.action is Action.OFFLINE]
-    is_replicated = len(places) >= REPLICATED_MIN
+    is_replicated = _has_enough_to_replicate(probes)
     if is_replicated and offline:
         raise StartupError(
             f"{offline[0].path} cannot be used: {offline[0].cause}",
@@ -589,6 +548,8 @@ def _why_missing(
         lack = found.cause or "part of its catalog is missing"
         return f"{found.path}: {lack if freshness is Freshness.CURRENT else freshness.value}"
     planned = next((p for p in places if p.path == path), None)
+    if planned is None and is_catalog_drive(drive):
+        return f"{path}: this catalog drive is not listed, or not mounted. A server takes it with `serve --catalog-dir DIR`"
     return f"{path}: {'not listed' if planned is None else planned.cause or 'empty'}"
 
 

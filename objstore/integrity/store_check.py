@@ -39,6 +39,7 @@ from objstore.metadata.replicas.comparison import (
 )
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -249,7 +250,9 @@ def _not_named(
 ) -> Iterator[CheckedDirectory]:
     """Yield the store's directories that were not listed, which explains why their copies appear to be missing."""
     named = {directory.absolute() for directory in directories}
-    members = {member.drive for member in layout.data.current.members} - {*layout.released}
+    members = {member.drive for member in layout.data.current.members}
+    members.update(filter(is_catalog_drive, map(slot_of, layout.records.values())))
+    members.difference_update(layout.released)
     for record in layout.records.values():
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:

@@ -21,6 +21,7 @@ from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
 from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import JobState, JobStatus, Pause
 from objstore.jobs.partition_walk import ReferenceWalk
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent
@@ -42,8 +43,9 @@ _log = structlog.get_logger("objstore.rebuild")
 
 
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
-    """Request a rebuild of all shards that belong in a slot."""
-    await control.put(REBUILD_MARKS + slot, b"")
+    """Request a rebuild of all shards that belong in a slot. That of a catalog drive has none."""
+    if not is_catalog_drive(slot):
+        await control.put(REBUILD_MARKS + slot, b"")
 
 
 async def cancel_rebuild(control: ControlStore, slot: DriveId) -> None:

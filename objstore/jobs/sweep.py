@@ -42,6 +42,7 @@ from objstore.jobs.sweep_references import CatalogPosition, References, SweepScr
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.state_machine.commands import RaiseFence
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import Corrupt, CorruptRecord, ShardMissing, Unavailable
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import DriveId, PartitionId
@@ -112,7 +113,7 @@ class Places(Struct, frozen=True):
         unknown = (slot for slot in self.ring_slots() if slot not in self.drives)
         found = {
             **{slot: OfflineDrive(slot, "drive is offline") for slot in unknown},
-            **self.drives,
+            **{slot: one for slot, one in self.drives.items() if not is_catalog_drive(slot)},
         }
         for slot in self.abandoned():
             found.pop(slot, None)

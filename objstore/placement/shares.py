@@ -9,16 +9,24 @@ Failure domains take priority over weights, so the caps per partition are comput
 The shares are then computed by water-filling in proportion to the drive weights. A drive, node or zone that reaches its cap over
 all partitions takes no more, and the others keep rising. This is the weighted max-min fair division, which is plain proportion if
 no cap binds. The arithmetic is exact, because a tiny error in a share can change its rounding by a slot.
+
+A ring with catalog drives is filled in rounds. Each round allows every node one more slot of a partition, and offers it to the
+catalog drives before the data drives. So they hold all that the caps allow, and take no node's only replica away. The shares of
+such a ring are whole numbers, because a share that was rounded down could leave a partition without a catalog drive.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from fractions import Fraction
+from functools import partial
+from itertools import accumulate, pairwise, product
 from math import ceil, floor
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import NotEnoughDrives
 from objstore.placement.members import Member, active_members
 
@@ -79,14 +87,16 @@ def find_shares(
     members: Sequence[Member], domains: Domains, *, partitions_count: int, width: int
 ) -> Shares:
     """Divide all slots among the active drives in proportion to their weights, as far as the caps allow."""
-    vessels = _vessels(domains, partitions_count=partitions_count, width=width)
+    vessels_of = partial(_vessels, partitions_count=partitions_count, width=width)
     exact = [Fraction(0)] * len(members)
-    rising = dict.fromkeys(domains.drives, True)
-    while any(rising.values()):
-        level, full = _next_full(vessels, members, exact, rising)
-        for drive in full:
-            exact[drive] = level * members[drive].weight
-            rising[drive] = False
+    catalog = {drive for drive in domains.drives if is_catalog_drive(members[drive].drive)}
+    if catalog:
+        order = sorted(domains.drives, key=lambda at: (domains.zone_of[at], domains.node_of[at]))
+        for cap, drives in product(range(domains.node_cap), (catalog, {*order} - catalog)):
+            _fill(exact, drives, vessels_of(replace(domains, node_cap=cap + 1)), members)
+            _round(exact, order)
+    else:
+        _fill(exact, domains.drives, vessels_of(domains), members)
     return Shares(
         exact=tuple(exact),
         low=tuple(floor(share) for share in exact),
@@ -112,26 +122,43 @@ def _vessels(domains: Domains, *, partitions_count: int, width: int) -> list[_Ve
     ]
 
 
+def _fill(
+    exact: list[Fraction], drives: Iterable[int], vessels: list[_Vessel], members: Sequence[Member]
+) -> None:
+    """Raise the shares of these drives until each is in a full group."""
+    rising = set(drives)
+    while rising:
+        level, full = _next_full(vessels, members, exact, rising)
+        for drive in full:
+            exact[drive] += level * members[drive].weight
+        rising -= full
+
+
+def _round(exact: list[Fraction], order: Sequence[int]) -> None:
+    """Round the running total, so that the sum of any adjacent drives, such as those of a node, is rounded too."""
+    totals = [0, *map(floor, accumulate(exact[drive] for drive in order))]
+    for drive, (before, after) in zip(order, pairwise(totals), strict=True):
+        exact[drive] = Fraction(after - before)
+
+
 def _next_full(
     vessels: list[_Vessel],
     members: Sequence[Member],
     exact: list[Fraction],
-    rising: dict[int, bool],
-) -> tuple[Fraction, list[int]]:
+    rising: set[int],
+) -> tuple[Fraction, set[int]]:
     """Return the lowest level, in slots per unit of weight, at which a group is full, and the drives that stop rising there."""
     lowest: Fraction | None = None
-    full: list[int] = []
+    full: set[int] = set()
     for size, group in vessels:
-        weight = sum(members[drive].weight for drive in group if rising[drive])
+        weight = sum(members[drive].weight for drive in group if drive in rising)
         if not weight:
             continue
-        level = (size - sum(exact[drive] for drive in group if not rising[drive])) / Fraction(
-            weight
-        )
+        level = (size - sum(filter(None, (exact[drive] for drive in group)))) / Fraction(weight)
         if lowest is None or level < lowest:
-            lowest, full = level, []
+            lowest, full = level, set()
         if level == lowest:
-            full.extend(drive for drive in group if rising[drive])
+            full.update(rising.intersection(group))
     return lowest or Fraction(0), full
 
 

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Sequence
 
 from objstore import timeouts
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DataId
 from objstore.model.objects import Scheme
 from objstore.replication.coding import has_code
@@ -41,7 +42,8 @@ class Fallbacks:
         online = (
             slot
             for slot, drive in self._drives.items()
-            if slot not in homes.leaving and not (isinstance(drive, OfflineDrive) or is_slow(drive))
+            if slot not in homes.leaving and not is_catalog_drive(slot)
+            if not (isinstance(drive, OfflineDrive) or is_slow(drive))
         )
         return can_write(scheme, count_by_node(online, homes.nodes).values(), homes.tolerance)
 

@@ -468,10 +468,12 @@ def _notices(
     if notice := pauses.notice():
         yield f"PAUSED        {notice} with this store's --data and --url"
     if not settings.dev:
-        for directory, cause in ephemeral_directories(responding(settings.storage.dirs)).items():
+        for directory, cause in ephemeral_directories(
+            responding(settings.storage.all_dirs)
+        ).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
-    for directory, lack in volume_notices(responding(settings.storage.dirs)):
+    for directory, lack in volume_notices(responding(settings.storage.all_dirs)):
         yield f"Filesystem    {directory} {lack}"
     for drive in backend.inventory.counted(is_local=True):
         if drive.cause:

@@ -142,12 +142,12 @@ def run(
         limits.append(
             f"Connections   at most {most}, to fit the limit on open files (ulimit -n, LimitNOFILE=)"
         )
-    raise_file_limit(settings.listen.connections_max, len(settings.storage.dirs))
+    raise_file_limit(settings.listen.connections_max, len(settings.storage.all_dirs))
     keep_freed_memory()
-    require_threads(len(settings.storage.dirs))
+    require_threads(len(settings.storage.all_dirs))
     count = choose_process_count(settings)
     if settings.cluster.join or count.processes > 1:
-        _prepare_children(settings.storage.dirs)
+        _prepare_children(settings.storage.all_dirs)
     with (
         _with_directories(replace(settings, workers=count.processes)) as complete,
         asyncio.Runner(loop_factory=new_event_loop) as runner,
@@ -225,7 +225,7 @@ async def _serve(
         except StartupError:
             await listener.drain(0.0)  # Waiting requests must not be logged after the error.
             raise
-    abandon_blocked_threads(settings.storage.dirs, exit_code)
+    abandon_blocked_threads(settings.storage.all_dirs, exit_code)
     return exit_code
 
 
@@ -309,7 +309,7 @@ async def _drain(node: ServedNode, ports: tuple[Listener, ConsolePort], settings
     cut = sum(await asyncio.gather(*draining))
     _log.info("drain_ended", requests_cut=cut)
     exit_code = EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
-    await leave_hung_drives(settings.storage.dirs, exit_code)
+    await leave_hung_drives(settings.storage.all_dirs, exit_code)
     return exit_code
 
 

@@ -25,7 +25,7 @@ __all__ = ["StoreMark", "read_mark", "write_mark"]
 _FORMAT_VERSION: Final = 1
 
 
-class StoreMark(msgspec.Struct, frozen=True):
+class StoreMark(msgspec.Struct, frozen=True, omit_defaults=True):
     """A file in a data directory that records the last server run in which the drive was online."""
 
     drive_id: DriveId
@@ -35,6 +35,12 @@ class StoreMark(msgspec.Struct, frozen=True):
     """Whether the server shut down cleanly, with this drive online, when it last used the drive."""
     directories: tuple[str, ...]
     """The node's data directories when this file was written. If the catalog is not replicated, it is in the first one."""
+    catalog_directories: tuple[str, ...] = ()
+    """Omitted if empty, so that the checksum stays valid for older releases."""
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        return (*self.directories, *self.catalog_directories)
 
 
 class _MarkFile(msgspec.Struct, frozen=True):

@@ -23,7 +23,7 @@ from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
 from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
-from objstore.cli.directories import reach_directories
+from objstore.cli.directories import reach_store
 from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.cli.output import suggest
@@ -131,8 +131,9 @@ async def administration(
             return
     _require_store(settings)
     _require_free(settings, served_at)
-    with reach_directories(settings.storage.dirs, tolerates_hung=True) as directories:
-        stopped = replace(settings, storage=replace(settings.storage, dirs=directories))
+    with reach_store(settings.storage.all_dirs) as (data, catalog):
+        storage = replace(settings.storage, dirs=data, catalog_dirs=catalog)
+        stopped = replace(settings, storage=storage)
         async with _open_stopped(stopped, is_reading=is_reading) as client:
             yield client
 
@@ -140,7 +141,7 @@ async def administration(
 @asynccontextmanager
 async def _open_stopped(settings: Settings, *, is_reading: bool) -> AsyncIterator[AdminClient]:
     if is_reading:
-        require_readable(settings.storage.dirs)
+        require_readable(settings.storage.all_dirs)
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
     mode = Mode.OFFLINE_READ if is_reading else Mode.OFFLINE_WRITE

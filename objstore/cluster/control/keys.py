@@ -82,6 +82,7 @@ DRIVES: Final = _key("drives/", in_backup=False)
 RUNS: Final = _key("runs", in_backup=False)
 ABSENT_DRIVES: Final = _key("absences/drives/", in_backup=False)
 DRIVE_MARKS: Final = _key("drive-marks/", in_backup=False)
+DRIVE_TWINS: Final = _key("drive-twins/", in_backup=False)
 CAPACITIES: Final = _key("capacities/", in_backup=False)
 
 # Placement

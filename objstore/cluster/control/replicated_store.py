@@ -19,7 +19,7 @@ Drive locks exclude other processes. The state is small (bucket records, rings),
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Self
 
@@ -29,6 +29,7 @@ import msgspec
 from objstore import timeouts
 from objstore.cluster.control.replica import MEMBERS_KEY, TERM_KEY, ControlReplica, ControlState
 from objstore.cluster.control.store import Change, Item, check_value
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import (
     DriveUnavailable,
     HistoryForgotten,
@@ -179,11 +180,15 @@ class ReplicatedControlStore:
                 self.lose(instead_of)  # If it stayed open, it could get a vote again.
             members = tuple(name if m == instead_of else m for m in self.members)
             if name not in members:
-                members = _choose(members, [n for n in self._replicas if n not in self._avoided])
+                usable = (n for n in self._replicas if n not in self._avoided)
+                members = _choose(members, _without_new_catalog_drives(usable, members))
             await self._set_members(members)
 
     async def avoid(self, names: Collection[str]) -> None:
-        """Give the votes of these replicas to others, as far as there are any. Raises `Unavailable`."""
+        """Give the votes of these replicas to others, as far as there are any, and prefer catalog drives.
+
+        Raises `Unavailable`.
+        """
         async with self._writing:
             self._check_service()
             self._avoided = names
@@ -243,7 +248,8 @@ class ReplicatedControlStore:
         behind = [n for n, state in found.items() if state.rank != best.rank or n not in members]
         for name in behind:
             await self._catch_up(name)
-        chosen = _choose(members, [name for name in found if name in self._replicas])
+        opened = (name for name in found if name in self._replicas)
+        chosen = _choose(members, _without_new_catalog_drives(opened, members))
         self._groups = [group for group in (members, chosen) if group]
         await self._raise_term()
         await self._change_members(chosen)
@@ -377,14 +383,21 @@ def _open(name: str, path: Path) -> ControlReplica:
         ) from error
 
 
+def _without_new_catalog_drives(names: Iterable[str], members: Collection[str]) -> list[str]:
+    """Only `avoid` gives a catalog drive a new vote, because its caller knows which ones are retired or share a device."""
+    names = list(names)
+    return [name for name in names if name in members or not is_catalog_drive(name)] or names
+
+
 def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
-    """Choose the replicas that count toward the quorum: an odd number, preferring the current members.
+    """Choose the replicas that count toward the quorum: an odd number, preferring catalog drives and then the current members.
 
     Once there are three members, the count never drops below three. If too few replicas are usable, an offline one remains a
     member, so that any two of the three still form a quorum.
     """
     ordered = [name for name in members if name in usable]
     ordered += [name for name in usable if name not in ordered]
+    ordered.sort(key=is_catalog_drive, reverse=True)
     count = min(REPLICAS_MAX, len(ordered))
     count = max(count if count % 2 else count - 1, min(len(members), REPLICAS_MIN))
     ordered += [name for name in members if name not in ordered]

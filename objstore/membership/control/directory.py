@@ -36,6 +36,7 @@ from objstore.drives.directories import DataDirectory
 from objstore.drives.monitor import DriveState, check_directory
 from objstore.drives.startup_plan import OUTDATED
 from objstore.membership.control.location import ETCD_FOLDER, ControlLocation, has_member
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.limits import MIB
 from objstore.storage.layout import IDENTITY_NAME
@@ -268,8 +269,13 @@ class ControlDirectory:
             await self._place_mirror(self._responding())
 
     def _responding(self) -> Sequence[Path]:
-        """Return the drives in service, without those that the drive judge has found hung, unless all are."""
-        drives = [*(self._drives or {}).values()]
+        """Return the drives in service, without those that the drive judge has found hung, unless all are.
+
+        Catalog drives come first, because etcd syncs every write. Those that share a device with another drive come last.
+        """
+        in_service, idle = self._drives or {}, {one.drive_id for one in self._listed if one.twin}
+        names = sorted(in_service, key=lambda name: (name in idle, not is_catalog_drive(name)))
+        drives = [in_service[name] for name in names]
         hung = {one.directory for one in self._listed if one.drive and one.drive.is_hung}
         return [directory for directory in drives if directory not in hung] or drives
 

@@ -27,7 +27,7 @@ from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.ring_builder import migrated_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, ring_key
-from objstore.config.settings import Settings
+from objstore.config.settings import Settings, StorageSettings
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.control_store import open_control
 from objstore.drives.directories import DataDirectories
@@ -127,11 +127,10 @@ async def standalone_store(
     settings: Settings, clock: Clock, system: System
 ) -> AsyncIterator[StandaloneStore | None]:
     """Open the standalone store in the directories, or yield None if there is none. Raises `StartupError`."""
-    directories = settings.storage.dirs
-    if not await asyncio.to_thread(_is_there, directories):
+    if not await asyncio.to_thread(_is_there, settings.storage.all_dirs):
         yield None
         return
-    opening, is_replicated = await asyncio.to_thread(_look, directories, settings)
+    opening, is_replicated = await asyncio.to_thread(_look, settings.storage)
     async with AsyncExitStack() as stack:
         sites = DataDirectories(opening, clock, drive_settings(settings), system)
         stack.callback(sites.close)
@@ -151,11 +150,13 @@ def _is_there(directories: Sequence[Path]) -> bool:
     return has_own and not any(map(cluster_known_in, directories))
 
 
-def _look(directories: Sequence[Path], settings: Settings) -> tuple[StartupPlan, bool]:
+def _look(storage: StorageSettings) -> tuple[StartupPlan, bool]:
     """Return the store's startup plan, and whether its catalog is replicated."""
-    seen, known = discover_directories(directories, is_shared=settings.storage.bucket_directories)
+    seen, known = discover_directories(
+        storage.dirs, catalog_dirs=storage.catalog_dirs, is_shared=storage.bucket_directories
+    )
     known = known and replace(known, cluster="")  # resume an interrupted migration
-    opening = decide(seen, known, wanted=settings.storage.store_id)
+    opening = decide(seen, known, wanted=storage.store_id)
     if known is None or opening.is_bootstrap:
         raise _unfinished("its first start was interrupted")
     if opening.is_live_copy:

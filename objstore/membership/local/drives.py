@@ -46,7 +46,8 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories, missing_mount, read_remote_control
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.labels import of_main_store, read_labels
-from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide
+from objstore.drives.startup_facts import DirectoryProbe
+from objstore.drives.startup_plan import StartupPlan, decide
 from objstore.membership.nodes.gateways import register_gateway
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
@@ -99,7 +100,7 @@ def owner_of(directories: Sequence[Path], address: str = "") -> DriveOwner:
     (owner, count), *others = Counter(
         DriveOwner(one.store, one.node) for one in marked
     ).most_common()
-    expected = next(len(one.mark.directories) for one in marked if one.node == owner.node)
+    expected = next(len(one.mark.paths) for one in marked if one.node == owner.node)
     has_most = 2 * count > expected and all(count > other for _, other in others)
     if has_most and not others:
         return owner
@@ -198,6 +199,7 @@ async def open_local_drives(
         lambda: discover_directories(
             directories,
             known,
+            catalog_dirs=settings.storage.catalog_dirs,
             own=owner.node,
             store=owner.store,
             is_shared=settings.storage.bucket_directories,
@@ -254,7 +256,7 @@ async def _replaced_nodes(
     """
     drives = records_in(await control.list(DRIVES)).values()
     held = {record.path for record in drives if record.node == own}
-    listed = {str(directory.absolute()) for directory in settings.storage.dirs}
+    listed = {str(directory.absolute()) for directory in settings.storage.all_dirs}
 
     def is_remnant(node: NodeRecord) -> bool:
         paths = {record.path for record in drives if record.node == node.node_id}

@@ -178,7 +178,8 @@ class Coordinator:
         plans_transfers = self._balance.is_due(now)
         leaders = self._decide(fresh, assignments, now)
         is_waiting = self._moves or self._unserved_since or self._broken_since or self._lagging
-        self._settled = inputs if plans_transfers and not (leaders or is_waiting) else None
+        is_idle = not (leaders or is_waiting or self._balance.has_promotions)
+        self._settled = inputs if plans_transfers and is_idle else None
         return leaders
 
     def _decide(

@@ -12,6 +12,7 @@ from typing import Final
 
 from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.replicas.plan import choose_leader
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 
 __all__ = ["MembershipSteps", "ReplicaView", "missing_leaders", "next_steps"]
@@ -103,6 +104,7 @@ def next_steps(
         voters = view.members[partition].voters
         better = [replica for replica in wanted if replica in voters]
         if leader not in wanted and len(better) == len(wanted):
+            better = [*filter(is_catalog_drive, better)] or better
             steps.moves[partition] = better[partition % len(better)]
         else:
             steps.aligning[partition] = tuple(voter for voter in voters if voter not in kept)

@@ -7,6 +7,7 @@ from typing import Final
 
 from objstore.consensus import ChangeKind, Membership, MembershipChange, ReplicaId
 from objstore.consensus.quorum import has_majority
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 
 __all__ = [
@@ -93,15 +94,21 @@ def choose_leader(
 ) -> ReplicaId | None:
     """Choose a partition's leader among the voters that are in `usable`. Return None if there is no such voter.
 
-    Prefer a target member (`wanted`), and then the replica that leads the fewest partitions (`load`). `avoid` is the previous
-    leader, which failed to respond, so it is chosen only if there is no alternative.
+    Prefer a target member (`wanted`), then a catalog drive, and then the replica that leads the fewest partitions (`load`).
+    `avoid` is the previous leader, which failed to respond, so it is chosen only if there is no alternative.
     """
     candidates = [voter for voter in voters if voter in usable]
     if not candidates:
         return None
     return min(
         candidates,
-        key=lambda voter: (voter == avoid, voter not in wanted, load.get(voter, 0), voter),
+        key=lambda voter: (
+            voter == avoid,
+            voter not in wanted,
+            not is_catalog_drive(voter),
+            load.get(voter, 0),
+            voter,
+        ),
     )
 
 

@@ -24,6 +24,7 @@ from typing import Final
 from objstore.cluster.ring_stripes import STRIPES
 from objstore.consensus import ReplicaId
 from objstore.metadata.replicas.leader_balance import MOVES_MAX
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring, count_domains
 
@@ -41,17 +42,19 @@ def preferred_leaders(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:
     """Return each partition's replicas on the node that should lead it, or nothing if there are more nodes than replicas.
 
     The nodes take the stripes in order, each in proportion to its drives. So a few stripes are divided between two nodes.
+    If the ring has catalog drives, only they count.
     """
     if count_domains(ring.members) > ring.width:
         return {}
-    node_of = {member.drive: member.node for member in ring.members}
+    members = [member for member in ring.members if is_catalog_drive(member.drive)] or ring.members
+    node_of = {member.drive: member.node for member in members}
     nodes = sorted(node_of.values())
     order = sorted(map(PartitionId, range(ring.partitions_count)), key=lambda p: p % STRIPES)
     return {
         partition: tuple(
             ReplicaId(drive)
             for drive in ring.homes(partition)
-            if node_of[drive] == nodes[at * len(nodes) // len(order)]
+            if node_of.get(drive) == nodes[at * len(nodes) // len(order)]
         )
         for at, partition in enumerate(order)
     }
@@ -80,7 +83,7 @@ def stripe_swaps(
     """Plan leadership transfers that spread each bucket's partition leaders more evenly over the nodes. Return the new leaders.
 
     The transfers come in pairs, in which two replicas swap the leadership of two partitions. Only the replicas in `fit` (the
-    healthy ones) take part.
+    healthy ones) take part, and both have the same role.
     """
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
@@ -108,6 +111,7 @@ def stripe_swaps(
             if partner in voters_of[partition]
             and leader in voters_of[other]
             and node_of[partner] != node
+            and is_catalog_drive(partner) == is_catalog_drive(leader)
             and (other - partition) % STRIPES
             and other not in moves
         ]

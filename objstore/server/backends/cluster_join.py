@@ -63,7 +63,8 @@ async def join_cluster_node(
     `on_listening` is called as soon as the peer listener runs, before any wait for other nodes.
     """
     stack, clock, metrics, readiness, _ = process
-    cluster, paths = settings.cluster, settings.storage.dirs
+    # A new etcd member goes into the first directory, so that is a catalog drive if there is one.
+    cluster, paths = settings.cluster, (*settings.storage.catalog_dirs, *settings.storage.dirs)
     async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
         marked = await asyncio.to_thread(owner_of, paths, own_node(cluster))
         new_id = NodeId(os.urandom(8).hex()) if paths else name_without_disks(own_node(cluster))

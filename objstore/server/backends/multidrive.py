@@ -12,7 +12,8 @@ from objstore import timeouts
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.drive_marks import Marks
+from objstore.cluster.drive_marks import Marks, read_marks
+from objstore.cluster.drive_twins import read_twins
 from objstore.config.settings import Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.control_store import open_control
@@ -26,6 +27,8 @@ from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
+from objstore.model.drive_roles import CATALOG_ROLE
+from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import DriveId
 from objstore.observability.catalog_stats import CatalogStats
@@ -114,6 +117,16 @@ async def _wait_for_leaders(host: LocalCoordinator) -> None:
                 await asyncio.sleep(0.02)
 
 
+async def _give_votes_to_catalog_drives(
+    control: ReplicatedControlStore, directories: DataDirectories
+) -> None:
+    if directories.paths(CATALOG_ROLE):
+        with suppress(
+            ObjstoreError
+        ):  # The present voters are safe, and the next start tries again.
+            await control.avoid({*await read_marks(control), *await read_twins(control)})
+
+
 async def open_multidrive(
     process: Process, settings: Settings, directories: DataDirectories
 ) -> Backend:
@@ -143,15 +156,17 @@ async def open_multidrive(
 
     async def on_return(site: DataDirectory) -> None:
         await root_keys.add_directory(site.directory)
+        await _give_votes_to_catalog_drives(control, directories)
 
     async def place_catalog(marks: Marks) -> None:
         await replicas.place([site.drive_id for site in directories.listed])
-        await control.avoid(marks)
+        await control.avoid({*marks, *await read_twins(control)})
 
     inventory = DriveInventory(control, directories, settings.storage.drive_out_after_s)
     if is_offline:
         await _wait_for_leaders(replicas.coordinator)
     else:
+        await _give_votes_to_catalog_drives(control, directories)
         await process.start(DriveMonitor(directories, control, replicas, on_return=on_return).run)
     backend = MultidriveBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),

@@ -33,6 +33,7 @@ from objstore.drives.read_only import read_only
 from objstore.drives.root_key_copies import differing_copies
 from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
 from objstore.iam.root_rotation import read_rotation
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
@@ -68,9 +69,9 @@ async def open_directories(
 ) -> tuple[DataDirectories, Settings]:
     """Open the directories. In the returned settings, the directory with the catalog comes first."""
     if process.mode is Mode.OFFLINE_READ:
-        process.stack.enter_context(read_only(settings.storage.dirs))
+        process.stack.enter_context(read_only(settings.storage.all_dirs))
         return await _open_directories(process, settings)
-    with await _exclude_commands(process, settings.storage.dirs) as locks:
+    with await _exclude_commands(process, settings.storage.all_dirs) as locks:
         if process.mode is Mode.OFFLINE_WRITE:
             process.stack.push(locks.pop_all())
         return await _open_directories(process, settings)
@@ -110,6 +111,7 @@ async def _open_directories(
         process.clock,
         drive_settings(settings),
         TimedSystem(process.metrics.flush_seconds),
+        catalog_dirs=storage.catalog_dirs,
         wanted=storage.store_id,
         keeps_layout=process.mode is not Mode.SERVER,
     )
@@ -118,10 +120,11 @@ async def _open_directories(
     paths = tuple(site.directory for site in directories.listed)
     if process.mode is not Mode.OFFLINE_READ:
         _require_own_files(paths, is_replicated=directories.is_replicated)
+    data, catalog = directories.paths(DATA_ROLE), directories.paths(CATALOG_ROLE)
     if directories.is_new:
-        require_enough(storage.initial_tolerance, len(paths), "directories")
+        require_enough(storage.initial_tolerance, len(data), "directories")
     directories.open()
-    return directories, replace(settings, storage=replace(storage, dirs=paths))
+    return directories, replace(settings, storage=replace(storage, dirs=data, catalog_dirs=catalog))
 
 
 def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:

@@ -61,7 +61,7 @@ def choose_process_count(
         (DEFAULT_MAX, "the default maximum"),
     ]
     if tasks is not None:
-        each = PROCESS_TASKS + DIRECTORY_TASKS * len(settings.storage.dirs)
+        each = PROCESS_TASKS + DIRECTORY_TASKS * len(settings.storage.all_dirs)
         bounds.append((tasks // each, f"limited to {tasks} threads"))
     processes, reason = min(bounds, key=lambda bound: bound[0])
     return ProcessCount(max(1, processes), reason)

@@ -11,6 +11,7 @@ from typing import Final, Protocol
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.metadata.catalog import Catalog
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError, OperationAborted, QuotaExceeded
 from objstore.model.names import CanonicalId, DriveId
 from objstore.model.objects import BucketRecord, ObjectVersion, Quota, Scheme, Usage
@@ -107,7 +108,8 @@ class RestoreCapacity:
             free = (usage.free_bytes - usage.reserve_bytes) // sharing.get(slot, 1) + trash
             return max(0, min(free, share))
 
-        rooms = await asyncio.gather(*starmap(room, self.drives.items()))
+        data = [(slot, one) for slot, one in self.drives.items() if not is_catalog_drive(slot)]
+        rooms = await asyncio.gather(*starmap(room, data))
         rooms += [share] * (scheme.width - len(rooms))
         # Writes leave out full drives as long as they reach their quorum.
         shards = max(scheme.durable_shards_min, min(scheme.width, sum(map(bool, rooms))))

@@ -7,7 +7,8 @@ from itertools import combinations, product
 
 import pytest
 
-from objstore.drives.startup_plan import Action, DirectoryProbe, RecordedLayout, decide
+from objstore.drives.startup_facts import DirectoryProbe, RecordedLayout
+from objstore.drives.startup_plan import Action, decide
 from objstore.model.startup import StartupError
 
 RUN = 7
