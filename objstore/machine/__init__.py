@@ -136,6 +136,7 @@ from objstore.machine.space import (
 )
 from objstore.machine.syncs import sync_content, sync_directory, sync_everything, sync_file
 from objstore.machine.temporary import claim_folder, remove_folder, remove_unclaimed
+from objstore.machine.thread_io import blocks_read, completed_transfers
 from objstore.machine.threads import ThreadPool, lower_thread_priority
 from objstore.machine.users import set_mode, set_owner, user_id, user_name
 
@@ -161,12 +162,14 @@ __all__ = [
     "all_limits",
     "allocated_bytes",
     "append_always",
+    "blocks_read",
     "boot_id",
     "boot_time_ns",
     "boot_time_s",
     "channel_from_parent",
     "claim_folder",
     "command_of_job",
+    "completed_transfers",
     "descriptors",
     "descriptors_of",
     "detect_dead_peer",

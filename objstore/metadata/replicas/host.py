@@ -3,7 +3,7 @@
 Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node, or by the cluster coordinator (see
 `metadata.nodes.host`).
 
-A store becomes suspect after an error, when its drive is full, or when a drive operation takes more than 1 second (longer on a
+A store becomes suspect after an error, when its drive is full, or when its I/O makes no progress for 1 second (longer on a
 busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead. A wrong suspicion is therefore safe:
 consistency depends only on the replicated log.
 """
@@ -498,21 +498,21 @@ class ReplicaHost:
     # --- suspicion
 
     def _suspect_stalled(self) -> None:
+        for store in self._stalled():
+            self._stall(store)
         before = monotonic() - self.retry_timeout_s
         for store in self.stores:
             store.fail_waiting(since=before)
-        for store in self._stalled():
-            self._stall(store)
 
     def _stalled(self) -> set[ReplicaStore]:
-        """Return the replica stores whose drives are stalled, because a read hangs or a write takes too long.
+        """Return the replica stores whose drives are stalled, because a read hangs or the writer makes no progress.
 
         If most drives are slow, the machine is assumed to be overloaded. A slow write then marks a drive as stalled only if that
         drive had already stalled recently, or the drive judge avoids it.
         """
         now = monotonic()
-        before = now - timeouts.current.stall_s - self._scheduling_lag.allowance_s(now)
-        slow = {store for store in self.stores if (store.busy_since or now) < before}
+        limit_s = timeouts.current.stall_s + self._scheduling_lag.allowance_s(now)
+        slow = {store for store in self.stores if store.stalled_s(now) > limit_s}
         known = {s for s in self.stores if now < self._suspect_until.get(s.replica, 0.0)}
         are_many = 2 * len(slow | known) > len(self._stores)
         known |= {store for store in slow if store.replica in self._avoided}

@@ -22,6 +22,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.progress import ThreadProgress
 
 __all__ = ["EventQueue", "PendingCommands"]
 
@@ -82,7 +83,10 @@ class EventQueue(SimpleQueue[Event | None]):
 class PendingCommands:
     """Limits and batches the submitted commands, and resolves their futures. Use it on the event loop."""
 
-    def __init__(self, replica: ReplicaId, stats: CatalogStats, queue: EventQueue) -> None:
+    def __init__(
+        self, replica: ReplicaId, stats: CatalogStats, queue: EventQueue, progress: ThreadProgress
+    ) -> None:
+        self._progress = progress
         self._replica = replica
         self._stats = stats
         self._queue = queue
@@ -105,7 +109,7 @@ class PendingCommands:
             raise SlowDown
         future: _Future = loop.create_future()
         proposal = Proposal(partition, command, future, weight)
-        self._waiting[future] = (proposal, monotonic())
+        self._waiting[future] = (proposal, monotonic() - self._progress.excused_s)
         self._queued_bytes += weight
         self._stats.queue_depth = len(self._waiting)
         self._proposals.append(proposal)
@@ -133,8 +137,10 @@ class PendingCommands:
     def fail_waiting(self, *, since: float = inf) -> None:
         """Fail the pending commands that were submitted at or before the time `since`, by default all of them.
 
-        The error says that the outcome is unknown, so that the callers retry.
+        The error says that the outcome is unknown, so that the callers retry. The time in which the writer was slow, but made
+        progress, does not count.
         """
+        since -= self._progress.excused_s
         late = list(takewhile(lambda item: item[1][1] <= since, self._waiting.items()))
         for future, _ in late:
             self._resolve(future, DriveUnavailable("the outcome is unknown", drive=self._replica))

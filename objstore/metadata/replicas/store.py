@@ -59,6 +59,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
+from objstore.sqlite.progress import ThreadProgress
 from objstore.survey import await_server, hangs
 from objstore.tasks import wait_for_event
 
@@ -134,7 +135,6 @@ class ReplicaStore:
         self._queue = EventQueue()
         self._deferred: list[Event] = []
         """The events that were set aside while the drive was full. The writer thread processes them before the queued events."""
-        self._commands = PendingCommands(replica, self.stats, self._queue)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
@@ -147,6 +147,8 @@ class ReplicaStore:
         self._thread = threading.Thread(
             target=self._run, name=f"replicas {path.parent.name}", daemon=True
         )
+        self._progress = ThreadProgress(self._thread)
+        self._commands = PendingCommands(replica, self.stats, self._queue, self._progress)
 
     @property
     def writer(self) -> ReplicaStore:
@@ -171,6 +173,10 @@ class ReplicaStore:
     def note_read(self) -> None:
         """Record that a leader in this store has served a read, which a settled replica could have served more cheaply."""
         self._machine.read_at = _now()
+
+    def stalled_s(self, now: float) -> float:
+        """Return how long the writer's I/O has made no progress. Poll this on the event loop."""
+        return self._progress.stalled_s(self.busy_since, now)
 
     def staged_digest(self, partition: PartitionId) -> bytes:
         return self._machine.installer.digest(partition)
@@ -398,6 +404,7 @@ class ReplicaStore:
         self.busy_since = None
         await_server(self.path.parent)
         with contextlib.suppress(apsw.Error):
+            self._wal.close()
             self.copies.close_readers()
             close_writer(self._connection)
         self._ballast.close()

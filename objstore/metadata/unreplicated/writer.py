@@ -4,8 +4,9 @@
     event loop: apply the queue -> thread: COMMIT, with fsync -> event loop: respond to all, apply the next batch
 
 Commands are applied on the event loop because that takes microseconds, while a thread would have to reacquire the GIL many times.
-The thread does the work that waits for the drive or may be slow: commits, completing or aborting large uploads, recovery from a
-full drive, and the last step of a checkpoint. Either the event loop or the thread owns the connection at any time.
+The thread does the work that waits for the drive or may be slow: commits, batches whose pages are not cached (`LoopGuard`),
+completing or aborting large uploads, recovery from a full drive, and the checkpoints for which commits pause. Either the event
+loop or the thread owns the connection at any time.
 
 Guarantees
     * A single command is committed at once. Commands that arrive during a commit, or under load shortly after it
@@ -15,7 +16,7 @@ Guarantees
     * When SQLite reports a drive error, the outcome is unknown. All waiting and later callers get `DriveUnavailable`, `on_fatal`
       is called once, and the file is not touched again. Only WAL recovery at restart decides the outcome. A full drive is
       different: commands that need space get `StorageFull`, deletes are retried alone, and the store keeps running.
-    * The WAL is bounded: it is checkpointed in the background (`Checkpointer`) and truncated when the writer is idle.
+    * The WAL is bounded: it is checkpointed, on a fast drive in the background, and truncated when the writer is idle.
       On network and FUSE filesystems, the writer runs every checkpoint itself (`objstore.sqlite.full_errors`).
 """
 
@@ -38,7 +39,7 @@ from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reserve import Reserve
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import Command, CommandResult
-from objstore.metadata.unreplicated.checkpointer import Checkpointer
+from objstore.metadata.unreplicated.loop_guard import LoopGuard
 from objstore.metadata.unreplicated.transaction import Answer, SplitBatchError, Transactor
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.limits import MIB
@@ -106,9 +107,11 @@ class CatalogWriter:
         self._idle_since_s = 0.0
         self._is_maintenance_scheduled = False
         free_pages = FreePages(self._connection, path)
-        self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
+        self._wal = WalLimiter(
+            self._connection, self.stats, self._ballast, free_pages, overlaps=True
+        )
         self._reserve = Reserve(path.parent, reserve_bytes, self._wal)
-        self._checkpointer = Checkpointer(path, self._wal, self.stats, on_failure=self._on_failure)
+        self._guard = LoopGuard(self._connection, path.parent)
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = supervised_thread(self._run, f"catalog-writer {path.parent.name}")
 
@@ -188,14 +191,17 @@ class CatalogWriter:
             self._become_idle()
             return
         self._batching.note_started()
-        if any(item.command.parts_visited() > LOOP_PARTS_MAX for item in batch):
+        if self._guard.thread_batches or any(
+            item.command.parts_visited() > LOOP_PARTS_MAX for item in batch
+        ):
             self._jobs.put(partial(self._apply_and_commit, batch))
             return
         try:
             commands = [(item.partition, item.command) for item in batch]
-            results = self._transactor.apply(commands)
-            if not self._is_dedicated:
-                self._transactor.write_rows()
+            with self._guard:
+                results = self._transactor.apply(commands)
+                if not self._is_dedicated:
+                    self._transactor.write_rows()
         except Exception as error:  # noqa: BLE001 - handled in the thread, because recovery may wait for the drive
             self._jobs.put(partial(self._recover, batch, error))
         else:
@@ -255,28 +261,21 @@ class CatalogWriter:
         signal_commits(batch)
         queued = len(self._queue)
         self._batching.note_committed(len(batch), queued)
-        if self._failure is None and self._checkpointer.advance():
-            self._jobs.put(partial(self._checkpoint, self._checkpoint_if_due))
+        if self._must_checkpoint():
+            self._jobs.put(partial(self._checkpoint, partial(self._wal.checkpoint, self._has_work)))
         elif self._failure or self._is_closing or not queued or self._batching.is_due(queued):
             self._start_next()
         else:
             self._become_idle()
             self._batching.schedule(queued)
 
-    def _resume(self) -> None:
-        """Resume commits after a checkpoint that paused them.
-
-        They resume even if the checkpoint was incomplete, because a reader can block a checkpoint for a long time.
-        """
-        self._checkpointer.reset()
-        self._start_next()
-
-    def _on_failure(self, error: Exception) -> None:
-        """Handle a drive error from a background checkpoint. If a batch is in flight, the writer shuts down after it."""
-        self._failure = error
-        if self._is_idle:
-            self._is_idle = False
-            self._shut_down(error)
+    def _must_checkpoint(self) -> bool:
+        """Return whether commits must pause for a checkpoint. They resume after it, even if a reader has blocked it."""
+        try:
+            return self._failure is None and self._wal.advance()
+        except apsw.Error as error:
+            self._failure = error
+            return False
 
     def _shut_down(self, failure: Exception) -> None:
         """Fail all queued commands, stop the thread and call `on_fatal` once."""
@@ -293,9 +292,10 @@ class CatalogWriter:
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None:
             job()
-        self._checkpointer.close()
         if self._failure is None:
             self._maintain_wal(self._wal.truncate)
+        self._wal.close()
+        if self._failure is None:
             close_writer(self._connection)
         self._ballast.close()
 
@@ -311,26 +311,35 @@ class CatalogWriter:
     def _apply_and_commit(self, batch: Sequence[_Queued]) -> None:
         """Apply and commit a batch on the writer thread, because applying it would block the event loop for too long."""
         try:
-            results: Sequence[Answer] = self._transactor.run(
-                [(item.partition, item.command) for item in batch]
-            )
+            self._guard.begin()
+            results = self._transactor.apply([(item.partition, item.command) for item in batch])
+            self._transactor.write_rows()
+            self._guard.end()
         except Exception as error:  # noqa: BLE001 - as above
-            results = self._retry_or_fail(batch, error)
-        self._call_loop(self._finish_batch, batch, results)
+            self._recover(batch, error)
+        else:
+            self._commit(batch, results)
 
     def _recover(self, batch: Sequence[_Queued], error: Exception) -> None:
         self._call_loop(self._finish_batch, batch, self._retry_or_fail(batch, error))
 
     def _retry_or_fail(self, batch: Sequence[_Queued], error: Exception) -> Sequence[Answer]:
-        """Return each command's result after a failed transaction. Only an invalid row or a full drive leads to a retry."""
+        """Return each command's result after a failed transaction. An error of the drive leads to no retry."""
         try:
-            if isinstance(error, SplitBatchError):
-                return self._transactor.run([(item.partition, item.command) for item in batch])
+            if isinstance(error, SplitBatchError | apsw.InterruptError):
+                return self._repeat(batch)
             if isinstance(error, apsw.FullError):
                 return self._retry_deletes(batch)
         except Exception as retry_error:  # noqa: BLE001 - as above
             error = retry_error
         return self._fail(batch, error)
+
+    def _repeat(self, batch: Sequence[_Queued]) -> Sequence[Answer]:
+        self._transactor.abandon()
+        try:
+            return self._transactor.run([(item.partition, item.command) for item in batch])
+        except apsw.FullError:
+            return self._retry_deletes(batch)
 
     def _retry_deletes(self, batch: Sequence[_Queued]) -> Sequence[Answer]:
         """Roll back a batch that failed on a full drive. Retry its deletes, and fail its other commands with `StorageFull`."""
@@ -346,7 +355,6 @@ class CatalogWriter:
         """
         if not batch:
             return {}
-        self._checkpointer.wait()
         self._wal.truncate()
         while True:
             try:
@@ -365,16 +373,11 @@ class CatalogWriter:
         return [DriveUnavailable("the outcome is unknown", drive=drive) for _ in batch]
 
     def _checkpoint(self, work: Callable[[], None]) -> None:
-        self._checkpointer.wait()
         self._maintain_wal(work)
-        self._call_loop(self._resume)
-
-    def _checkpoint_if_due(self) -> None:
-        self._wal.checkpoint_if_due(self._has_work)
+        self._call_loop(self._start_next)
 
     def _reclaim_space(self) -> None:
-        self._wal.truncate()
-        self._wal.maintain(self._has_work)
+        self._wal.maintain(self._has_work, truncates=True)
 
     def _has_work(self) -> bool:
         return bool(self._queue) or self._is_closing

@@ -63,12 +63,6 @@ def test_wal_counts_as_checkpointed_only_while_all_its_pages_are_in_the_database
     assert wal.is_checkpointed
     write(connection, 1, 100)
     assert not wal.is_checkpointed
-    wal.record_checkpointed(wal.pages_count - 1)
-    assert not wal.is_checkpointed, "a page is missing in the file"
-    wal.record_checkpointed(wal.pages_count)
-    assert wal.is_checkpointed
-    write(connection, 2, 100)
-    assert not wal.is_checkpointed
     assert wal.restart()
     assert wal.is_checkpointed
 

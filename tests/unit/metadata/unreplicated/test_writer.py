@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import threading
 from queue import SimpleQueue
 from types import SimpleNamespace
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite import wal_limiter as wal_keeper
+from objstore.metadata.sqlite.checkpointer import Checkpointer
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import (
@@ -461,17 +461,21 @@ def test_abort_of_an_upload_by_a_job_runs_on_the_writer_thread(tmp_path, monkeyp
 
 
 def test_background_checkpoint_failure_stops_commits(tmp_path, monkeypatch):
-    """A checkpoint can detect a drive failure just before a batch starts."""
+    monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 64 * 1024)
 
-    async def scenario(writer, kit, read, _vfs):
-        late = writer.submit(PARTITION, kit.put(b"k", b"late"))
-        writer._on_failure(OSError(errno.EIO, "injected"))
+    def fail(_self):
+        raise apsw.IOError("injected")
+
+    monkeypatch.setattr(Checkpointer, "_checkpoint", fail)
+
+    async def scenario(writer, kit):
+        await writer.submit(PARTITION, kit.put(b"k", bytes(100_000)))
+        await until(lambda: writer._failure is not None)
         with pytest.raises(DriveUnavailable):
-            await late
-        assert read() == b"old"
+            await writer.submit(PARTITION, kit.put(b"late"))
 
-    [failure] = run_with_paused_syncs(tmp_path, monkeypatch, scenario)
-    assert failure.errno == errno.EIO
+    [failure] = run(tmp_path, scenario)
+    assert isinstance(failure, apsw.IOError)
 
 
 def test_all_checkpoints_run_in_the_background_if_writes_pause_long_enough_for_each_to_finish(
@@ -482,13 +486,10 @@ def test_all_checkpoints_run_in_the_background_if_writes_pause_long_enough_for_e
 
     async def scenario(writer, kit):
         waited = []
-        checkpoint = writer._wal.checkpoint_if_due
-        monkeypatch.setattr(
-            writer._wal, "checkpoint_if_due", lambda: (waited.append(1), checkpoint())
-        )
+        monkeypatch.setattr(writer._wal, "checkpoint", waited.append)
         for number in range(60):
             await writer.submit(PARTITION, kit.put(b"%d" % number, bytes(32 * 1024)))
-            await until(lambda: not writer._checkpointer.is_running)
+            await until(lambda: not writer._wal._background.is_running)
         assert writer.stats.checkpoints > 5
         assert not waited
 
