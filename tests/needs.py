@@ -225,6 +225,7 @@ NEEDS = {
     "workers": feature("worker processes"),
     "byte-names": feature("file names that are not Unicode"),
     "proc": feature("the metrics of the process"),
+    "descriptors": feature("catalog scans in the order of the disk"),
     "fork": feature("forked processes", "darwin"),
     "file-limit": feature("limits on open files", "darwin"),
     "clients": Need(

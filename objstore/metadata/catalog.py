@@ -19,6 +19,7 @@ from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
+from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
@@ -334,4 +335,8 @@ class Catalog(Protocol):
         least once. An unreachable partition raises `Unavailable`, and an unreadable row raises `CorruptRecord`. The caller must
         not take either error to mean that there is no reference.
         """
+        ...
+
+    async def scan(self, request: ScanRequest) -> ScanStep:
+        """Run one step of a scan of references in the order of the disk. Use it through `ReferenceScan`."""
         ...

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final, TypeVar
@@ -36,7 +36,9 @@ from objstore.metadata.pages import (
 )
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
+from objstore.metadata.scan_sessions import ScanSessions
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
+from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.sqlite.snapshot_reads import Selection, SnapshotCursor
 from objstore.metadata.sqlite.statements import MERGED_PARTITIONS_MAX
@@ -445,6 +447,13 @@ class SqlCatalog:
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
         return self._stores.at(partition).reader.references(partition, after, limit)
+
+    async def scan(self, request: ScanRequest) -> ScanStep:
+        return await self._scans.step(request)
+
+    @cached_property
+    def _scans(self) -> ScanSessions:
+        return ScanSessions(lambda partition: self._stores.at(partition).reader.path)
 
     def _view(self, bucket: BucketRecord, partition: PartitionId) -> BucketPartitionView:
         try:

@@ -41,6 +41,7 @@ class GatedCatalog:
         self.extents = catalog.extents
         self.readable = catalog.readable
         self.references = catalog.references
+        self.scan = catalog.scan
         self.local_changes = catalog.local_changes
         self.local_versions = catalog.local_versions
         self.local_version_names = catalog.local_version_names

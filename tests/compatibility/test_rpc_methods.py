@@ -240,6 +240,11 @@ ADDED = {
         [pack([["usage", [1, 9], b"arguments"], [[1, 2, "r1"]]])],
         [pack([{"objects": 1}, [{1: ["r1", "r2", "r3"]}, {"r1": [1]}]])],
     ),
+    "led.scan": (
+        SizedMethod,
+        [pack([b"scan", 0, [1, 9]])],
+        [pack([[1], [9], [], [[1, b"bucket", b"a", b"b"], [1, b"bucket", None, None]], False])],
+    ),
     "led.partitions": (Method, [b""], [pack([0, 7])]),
     "led.hold": (Method, [pack("cut")], [pack([0, 7])]),
     "led.cut": (Method, [pack("cut")], [pack(["token"])]),

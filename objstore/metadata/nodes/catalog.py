@@ -25,6 +25,7 @@ from objstore.metadata.nodes.leaderless_reads import LeaderlessReads
 from objstore.metadata.nodes.local_partitions import (
     GATHER,
     READ,
+    SCAN,
     SUBMIT,
     GatherRequest,
     LocalPartitions,
@@ -40,11 +41,13 @@ from objstore.metadata.pages import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.catalog import rejection_error, timeout_error
 from objstore.metadata.routing import Read, Route, RoutedCatalog
+from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import NoSuchBucket, NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.rpc.client import RemoteNode
+from objstore.rpc.router import is_unknown_method
 
 __all__ = ["ClusterCatalog"]
 
@@ -93,6 +96,22 @@ class ClusterCatalog(RoutedCatalog):
             return await self._unless_moved([partition], call)
 
         return await self._retrying([partition], submit)
+
+    async def scan(self, request: ScanRequest) -> ScanStep:
+        partitions = request.partitions[:1]
+
+        async def step() -> ScanStep:
+            if (node := self._leader(partitions[0])) is None:
+                return await self._local_partitions.scan(request)
+            try:
+                call = SCAN.call(node, request, framed_bytes_max=0)
+                return await self._unless_moved(partitions, call)
+            except Unavailable as error:
+                if is_unknown_method(error):  # Release 0.5.0 only walks by key.
+                    return ScanStep()
+                raise
+
+        return await self._retrying(partitions, step)
 
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
         partitions = read.partitions(arguments)

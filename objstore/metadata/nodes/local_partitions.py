@@ -18,6 +18,7 @@ from objstore.metadata.nodes.quorum_read import Claim, confirms
 from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
 from objstore.rpc.method import SizedMethod
@@ -26,6 +27,7 @@ from objstore.rpc.router import Router
 __all__ = [
     "GATHER",
     "READ",
+    "SCAN",
     "SUBMIT",
     "GatherRequest",
     "Gathered",
@@ -93,6 +95,7 @@ class Gathered(msgspec.Struct, frozen=True, array_like=True):
 GATHER: Final = SizedMethod[GatherRequest, Gathered]("led.gather", 15.0)
 READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", 15.0)
 """The RPC that runs a `Catalog` read on a leader. It returns the method's encoded return value."""
+SCAN: Final = SizedMethod[ScanRequest, ScanStep]("led.scan", 30.0)
 SUBMIT: Final = SizedMethod[Submitted, CommandResult]("led.submit", 15.0)
 
 _WALK: Final = msgspec.msgpack.Decoder(Walk)
@@ -109,6 +112,7 @@ class LocalPartitions:
 
     def register(self, router: Router) -> None:
         router.register(READ, self._read)
+        router.register(SCAN, self.scan)
         router.register(GATHER, self._gather)
         router.register(SUBMIT, lambda request: self.submit(request.partition, request.command))
 
@@ -149,6 +153,15 @@ class LocalPartitions:
             await host.check_leadership(others)
         self._note_read()
         return await self._read_partitions(name, partitions, arguments), votes
+
+    async def scan(self, request: ScanRequest) -> ScanStep:
+        """Run a step of a reference scan. It begins with those of the partitions whose leadership a quorum confirms."""
+        if not request.step:
+            first, *others = request.partitions
+            led = [first, *filter(self._host.is_serving, others)]
+            await self._host.check_leadership(led)
+            request = msgspec.structs.replace(request, partitions=led)
+        return await self.catalog.scan(request)
 
     def _note_read(self) -> None:
         for store in self._host.stores:

@@ -22,6 +22,7 @@ from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.read_thread import FileFault, ReadThread
 from objstore.metadata.routing import Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.stores import Store, Stores
 from objstore.model.changes import LogPage
@@ -138,6 +139,9 @@ class ReplicatedCatalog(RoutedCatalog):
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
         return await self._write((partition,), lambda: self._inner.submit_to(partition, command))
+
+    async def scan(self, request: ScanRequest) -> ScanStep:
+        return await self._retrying(request.partitions[:1], partial(self._inner.scan, request))
 
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
         call = partial(getattr(self._reads, read.name), **arguments)

@@ -29,7 +29,7 @@ import xxhash
 from objstore.metadata.sqlite.file import FORMAT, PACKED_FORMAT
 from objstore.sqlite.format import extend
 
-__all__ = ["PACKED_TABLES", "PackingPermit", "RecordPacker", "triggers", "unpacked"]
+__all__ = ["PACKED_TABLES", "PackingPermit", "RecordPacker", "triggers", "unpack", "unpacked"]
 
 Row: TypeAlias = tuple[Any, ...]
 
@@ -54,6 +54,7 @@ _CHECK_RANGE: Final = 10_000
 
 _IS_PACKED: Final = "{}record>=x'ffff'"
 _PIECES: Final = "FROM log WHERE partition=CAST(substr({}record,3,16) AS INTEGER)"
+_READ_PIECES: Final = "SELECT payload FROM log WHERE partition=? ORDER BY [index]"
 _LAST_ID: Final = "SELECT coalesce(max(partition), 0) FROM log"
 
 
@@ -70,6 +71,19 @@ def unpacked(table: str, alias: str = "") -> str:
         f"||substr({row}record,22+{length})"
         f"||coalesce(({pieces}),'') AS BLOB) "
         f"ELSE {row}record END"
+    )
+
+
+def unpack(connection: apsw.Connection, record: bytes, key: bytes) -> bytes:
+    """Like `unpacked`, for a stored record that was read without SQL. Raises `ValueError` if its prefix is damaged."""
+    if record < b"\xff\xff":
+        return record
+    pieces_id, head_end = int(record[2:18]), _PREFIX_BYTES + int(record[18:_PREFIX_BYTES])
+    pieces: list[Any] = (
+        connection.execute(_READ_PIECES, (pieces_id,)).fetchall() if pieces_id else []
+    )
+    return b"".join(
+        [record[_PREFIX_BYTES:head_end], key, record[head_end:], *(row[0] for row in pieces)]
     )
 
 

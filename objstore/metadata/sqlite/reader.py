@@ -92,6 +92,7 @@ class CatalogReader:
     """Catalog queries on one read-only connection. Not thread-safe."""
 
     def __init__(self, path: Path) -> None:
+        self.path = path
         self._connection = open_catalog_reader(path)
         self._execute = self._connection.execute
         self._has_snapshots = False

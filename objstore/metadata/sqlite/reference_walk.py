@@ -28,12 +28,21 @@ from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, Ver
 from objstore.model.objects import Extent
 from objstore.model.versioned import ENVELOPE_BYTES, RecordCodec, is_sealed
 
-__all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"]
+__all__ = [
+    "GARBAGE",
+    "KEYS_END",
+    "PARTS",
+    "VERSIONS",
+    "Reference",
+    "ReferencePosition",
+    "garbage_extent",
+    "read_references",
+]
 
 _LAST: Final = 2**62
-_KEYS_END: Final = b"\xff\xff"
+KEYS_END: Final = b"\xff\xff"
 """An upper bound for key scans. It also sorts after the internal keys of versions that are kept for point-in-time restore."""
-_VERSIONS, _PARTS, _GARBAGE = range(3)
+VERSIONS, PARTS, GARBAGE = range(3)
 
 _Execute = Callable[..., Any]
 
@@ -41,7 +50,7 @@ _Execute = Callable[..., Any]
 class ReferencePosition(NamedTuple):
     """The position of a scan over all extent references of a partition. All references before it have been returned."""
 
-    table: int = _VERSIONS
+    table: int = VERSIONS
     bucket_id: bytes = b""
     key: bytes | str = b""
     sub: int = _LAST
@@ -83,7 +92,7 @@ def read_references(
                 execute, partition, position, left, with_garbage
             )
             found += references
-            if not with_garbage and position is not None and position.table == _GARBAGE:
+            if not with_garbage and position is not None and position.table == GARBAGE:
                 position = None
             # Empty bucket partitions also count toward the limit.
             left -= max(1, rows_count)
@@ -106,12 +115,12 @@ def _of_versions(
     """
     row = execute(sql.WALK_NEXT_BUCKET, (partition, position.bucket_id)).fetchone()
     if row is None:
-        return [], 0, ReferencePosition(_GARBAGE, sub=-1)
+        return [], 0, ReferencePosition(GARBAGE, sub=-1)
     number, bucket_id = row
     key, sub = (position.key, position.sub) if bucket_id == position.bucket_id else (b"", _LAST)
     objects = execute(sql.WALK_CURRENT_FROM, (number, key, limit)).fetchall()
     is_cut = len(objects) == limit
-    last_key = objects[-1][0] if is_cut else _KEYS_END
+    last_key = objects[-1][0] if is_cut else KEYS_END
     versions = execute(sql.WALK_VERSIONS_OF_KEY, (number, key, sub, limit)).fetchall()
     if len(versions) < limit:
         rest = (number, key, last_key, limit - len(versions))
@@ -124,11 +133,11 @@ def _of_versions(
         and (extent := _extent(execute, VERSION_CODEC, row[2], if_lost if is_sweep else None))
     ]
     if len(versions) == limit:
-        following = ReferencePosition(_VERSIONS, bucket_id, *versions[-1][:2])
+        following = ReferencePosition(VERSIONS, bucket_id, *versions[-1][:2])
     elif is_cut:
-        following = ReferencePosition(_VERSIONS, bucket_id, last_key + b"\x00", _LAST)
+        following = ReferencePosition(VERSIONS, bucket_id, last_key + b"\x00", _LAST)
     else:
-        following = ReferencePosition(_PARTS, bucket_id, "", -1)
+        following = ReferencePosition(PARTS, bucket_id, "", -1)
     return found, len(objects) + len(versions), following
 
 
@@ -148,8 +157,8 @@ def _of_parts(
         if row[2] and (extent := _extent(execute, PART_CODEC, row[2], _guess if is_sweep else None))
     ]
     if len(rows) == limit:
-        return found, limit, ReferencePosition(_PARTS, bucket_id, *rows[-1][:2])
-    return found, len(rows), ReferencePosition(_VERSIONS, bucket_id + b"\x00")
+        return found, limit, ReferencePosition(PARTS, bucket_id, *rows[-1][:2])
+    return found, len(rows), ReferencePosition(VERSIONS, bucket_id + b"\x00")
 
 
 def _of_garbage(
@@ -162,7 +171,7 @@ def _of_garbage(
     rows = execute(sql.READ_GARBAGE, (partition, _LAST, position.sub, limit)).fetchall()
     found = [Reference(extent) for row in rows if (extent := garbage_extent(execute, *row[2:]))]
     if len(rows) == limit:
-        return found, limit, ReferencePosition(_GARBAGE, sub=rows[-1][0])
+        return found, limit, ReferencePosition(GARBAGE, sub=rows[-1][0])
     return found, len(rows), None
 
 

@@ -32,6 +32,7 @@ from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
 from objstore.sqlite.file import wal_size_bytes
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.full_errors import FullErrorTranslator
+from objstore.sqlite.page_watch import watched
 
 __all__ = ["WalLimiter"]
 
@@ -92,7 +93,7 @@ class WalLimiter:
         self._has_backlog = False
         self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
-        connection.set_wal_hook(self._on_wal)
+        connection.set_wal_hook(watched(connection, self._on_wal))
 
     @property
     def is_empty(self) -> bool:
