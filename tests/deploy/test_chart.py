@@ -28,11 +28,13 @@ WITH_PROCEDURES = bool(os.environ.get("OBJSTORE_CHART_PROCEDURES"))
 CLUSTER = ("storage.nodes=3", "clusterSecret.existingSecret=cluster")
 QUICK = ("settings.drain_delay_s=0", "settings.buckets={box}")
 BACKUP = ("backup.enabled=true", "backup.existingClaim=backups")
+CATALOG = ("catalog.drives=1", "catalog.size=5Gi", "catalog.storageClass=ssd")
 SETUP = (f"--set-file=setup.file={EXAMPLE}", "setup.existingSecret=users")
 EVERYTHING = (
     *SETUP,
     *CLUSTER,
     *BACKUP,
+    *CATALOG,
     *("rootKeys.existingSecret=root", "tls.existingSecret=tls", "gateways.enabled=true"),
     *("persistence.drives=2", "persistence.storageClass=fast", "service.type=LoadBalancer"),
     *("ingress.enabled=true", "ingress.host=s3.example.com", "ingress.tlsSecret=public"),
@@ -106,6 +108,7 @@ def test_invalid_values_are_rejected_with_the_cause() -> None:
         ([*BACKUP, "persistence.accessMode=ReadWriteOncePod"], "mounts its volumes"),
         (["setup.file=setup.toml"], "Use --set-file"),
         (["settings.dirs={/tmp}"], "use persistence.drives"),
+        (["settings.catalog_dirs={/tmp}"], "use catalog.drives"),
         (["extraEnv[0].name=OBJSTORE_ROOT_SECRET_KEY_FILE"], "use rootKeys.existingSecret"),
         ([*EVERYTHING, "ingress.consoleHost=ui.s3.example.com"], "which name buckets"),
     ):
@@ -168,6 +171,7 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
         (["fullnameOverride=minio"], "Set fullnameOverride=objstore"),
         (["persistence.drives=3"], "persistence.drives would change from 2 to 3"),
         (["persistence.size=1Ti"], 'persistence.size would change from "100Gi" to "1Ti"'),
+        (CATALOG, "catalog.drives would change from 0 to 1"),
         (["clusterSecret.existingSecret=other"], "holds a different secret"),
         (["rootKeys.existingSecret=other"], "no field access-key. Its fields are: cluster.key"),
     ):
@@ -178,6 +182,33 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
     api.run("helm", "uninstall", "objstore")
     assert "would orphan the volume claim" in api.deploy(check=False).stderr
     api.deploy(*installed)
+
+
+@pytest.mark.system
+def test_a_release_adopts_and_gives_up_a_catalog_volume(api) -> None:
+    def replace_stateful_set(*values):
+        api.run("kubectl", "delete", "statefulset", "objstore", "--cascade=orphan")
+        return api.deploy(*values, check=False)
+
+    api.deploy(*BACKUP)
+    api.deploy("catalog.size=1Gi")  # Without a catalog volume, no claim template has this value.
+    assert replace_stateful_set(*CATALOG).returncode == 0
+    api.run("kubectl", "delete", "pod", "--ignore-not-found", "objstore-0")
+    wait_until(lambda: "catalog-0-objstore-0" in api.names("persistentvolumeclaims"))
+    claim = api.get("persistentvolumeclaims/catalog-0-objstore-0")["spec"]
+    assert (claim["storageClassName"], claim["resources"]["requests"]) == ("ssd", {"storage": "5Gi"})
+    cron_job = api.run("kubectl", "get", "cronjob/objstore-backup", "--output=json").stdout
+    job = json.loads(cron_job)["spec"]["jobTemplate"]
+    for workload in (api.get("statefulsets/objstore"), job):
+        [container] = workload["spec"]["template"]["spec"]["containers"]
+        assert container["args"][-2:] == ["/data/0", "--catalog-dir=/catalog/0"]
+        assert {"name": "catalog-0", "mountPath": "/catalog/0"} in container["volumeMounts"]
+
+    assert "catalog.size would change" in api.deploy("catalog.size=9Gi", check=False).stderr
+    refused = replace_stateful_set("catalog.drives=0")
+    assert "catalog-0-objstore-0: catalog.drives is 0" in refused.stderr
+    api.run("kubectl", "delete", "pvc", "--wait=false", "catalog-0-objstore-0")
+    api.deploy("catalog.drives=0")
 
 
 @pytest.mark.system(long=True)

@@ -58,6 +58,14 @@ persistence:
   # ReadWriteOncePod is safer if your CSI driver supports it.
   accessMode: ReadWriteOnce
 
+# Fast volumes that hold the catalog and no shards. See docs/catalog-drives.md.
+catalog:
+  # Volumes per node.
+  drives: 0
+  size: 20Gi
+  # Default: the cluster's default class.
+  storageClass: ""
+
 storage:
   # 1, or at least 3 for a cluster.
   nodes: 1

@@ -69,6 +69,7 @@ find nothing under `helm template`.
 {{- define "objstore.checkSettings" -}}
 {{- $managed := dict
   "dirs" "use persistence.drives"
+  "catalog_dirs" "use catalog.drives"
   "address" "use service.port"
   "console_address" "the console is always on port 9001"
   "peer_address" "use storage.nodes"
@@ -101,18 +102,21 @@ find nothing under `helm template`.
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
 {{- $labels := pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
 {{- $claim := .metadata.name -}}
-{{- $pattern := "^drive-([0-9]+)-(.+)-([0-9]+)$" -}}
+{{- $pattern := "^(?:drive|catalog)-([0-9]+)-(.+)-([0-9]+)$" -}}
 {{- if and (deepEqual $labels $selector) (regexMatch $pattern $claim) (not .metadata.deletionTimestamp) -}}
 {{- $drive := regexReplaceAll $pattern $claim "${1}" | atoi -}}
 {{- $owner := regexReplaceAll $pattern $claim "${2}" -}}
 {{- $ordinal := regexReplaceAll $pattern $claim "${3}" | atoi -}}
 {{- $pod := printf "%s-%d" $owner $ordinal -}}
+{{- $isCatalog := hasPrefix "catalog-" $claim -}}
 {{- $cause := "" -}}
 {{- if ne $owner $name -}}
 {{- $cause = printf "the name would change from %s to %s, which starts an empty store. Set fullnameOverride=%s" $owner $name $owner -}}
 {{- else if not $.Values.persistence.enabled -}}
 {{- $cause = "persistence.enabled is false. Enable it" -}}
-{{- else if ge $drive (int $.Values.persistence.drives) -}}
+{{- else if and $isCatalog (ge $drive (int ($.Values.catalog).drives)) -}}
+{{- $cause = printf "catalog.drives is %d. Restore the previous value, or follow \"Catalog volumes\" in docs/kubernetes.md" (int ($.Values.catalog).drives) -}}
+{{- else if and (not $isCatalog) (ge $drive (int $.Values.persistence.drives)) -}}
 {{- $cause = printf "persistence.drives is %d, and drives cannot be removed. Restore the previous value" (int $.Values.persistence.drives) -}}
 {{- else if and (ge $ordinal (int $.Values.storage.nodes)) (not (has $pod $.Values.storage.drained)) -}}
 {{- $cause = printf "storage.nodes is %d. Restore the previous value, or run `objstore-node cluster drain` for %s and list it in storage.drained" (int $.Values.storage.nodes) $pod -}}
@@ -130,6 +134,7 @@ find nothing under `helm template`.
 
 {{- define "objstore.layout" -}}
 {{- $layout := pick .Values "persistence" "clusterSecret" -}}
+{{- if (.Values.catalog).drives }}{{ $_ := set $layout "catalog" .Values.catalog }}{{ end -}}
 {{- set $layout "isCluster" (not (empty (include "objstore.isCluster" .))) | toJson -}}
 {{- end -}}
 
@@ -137,10 +142,13 @@ find nothing under `helm template`.
 {{- with include "objstore.liveLayout" . -}}
 {{- $old := fromJson . -}}
 {{- $new := include "objstore.layout" $ | fromJson -}}
-{{- range $field, $before := $old.persistence -}}
-{{- $after := get $new.persistence $field -}}
+{{- range $section := list "persistence" "catalog" -}}
+{{- $none := dict "drives" 0.0 -}}
+{{- range $field, $before := get $old $section | default $none -}}
+{{- $after := dig $field $before (get $new $section | default $none) -}}
 {{- if and (ne $before $after) (or $old.persistence.enabled $new.persistence.enabled) -}}
-{{- fail (printf "persistence.%s would change from %s to %s, but the volume claim templates of a StatefulSet are immutable. Restore the value, or follow \"Change the volumes\" in docs/kubernetes.md." $field (toJson $before) (toJson $after)) -}}
+{{- fail (printf "%s.%s would change from %s to %s, but the volume claim templates of a StatefulSet are immutable. Restore the value, or follow \"Change the volumes\" in docs/kubernetes.md." $section $field (toJson $before) (toJson $after)) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if and $old.isCluster $new.isCluster -}}

@@ -94,6 +94,22 @@ readinessProbe:
 {{- end }}
 {{- end -}}
 
+{{/* The drives of a storage pod, as JSON. `argument` names one to `serve` and `backup`. */}}
+{{- define "objstore.drives" -}}
+{{- $drives := list -}}
+{{- range until (int .Values.persistence.drives) -}}
+{{- $path := printf "/data/%d" . -}}
+{{- $drive := dict "name" (printf "drive-%d" .) "path" $path "argument" $path -}}
+{{- $drives = append $drives (merge $drive (pick $.Values.persistence "size" "storageClass")) -}}
+{{- end -}}
+{{- range until (int (.Values.catalog).drives) -}}
+{{- $path := printf "/catalog/%d" . -}}
+{{- $drive := dict "name" (printf "catalog-%d" .) "path" $path "argument" (printf "--catalog-dir=%s" $path) -}}
+{{- $drives = append $drives (merge $drive (pick $.Values.catalog "size" "storageClass")) -}}
+{{- end -}}
+{{- toJson $drives -}}
+{{- end -}}
+
 {{/* The mounted Secrets by volume name, as JSON. `fields` maps file names to fields of the Secret. */}}
 {{- define "objstore.secrets" -}}
 {{- $secrets := dict -}}

@@ -2,7 +2,7 @@
 {{- $name := include "objstore.name" . -}}
 {{- $isCluster := include "objstore.isCluster" . -}}
 {{- $backup := .Values.backup -}}
-{{- $drives := until (ternary (int .Values.persistence.drives) 0 (empty $isCluster)) -}}
+{{- $drives := ternary (include "objstore.drives" . | fromJsonArray) list (empty $isCluster) -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -54,7 +54,7 @@ spec:
                 - --to=/backup/{{ $name }}
                 - --keep={{ int $backup.keep }}
                 {{- range $drives }}
-                - /data/{{ . }}
+                - {{ .argument }}
                 {{- end }}
                 {{- range $backup.extraArgs }}
                 - {{ quote . }}
@@ -64,13 +64,13 @@ spec:
               volumeMounts:
                 - {name: objstore-backup, mountPath: /backup}
                 {{- range $drives }}
-                - {name: drive-{{ . }}, mountPath: /data/{{ . }}}
+                - {name: {{ .name }}, mountPath: {{ .path }}}
                 {{- end }}
                 {{- include "objstore.volumeMounts" . | nindent 16 }}
           volumes:
             - {name: objstore-backup, persistentVolumeClaim: {claimName: {{ quote $backup.existingClaim }}}}
             {{- range $drives }}
-            - {name: drive-{{ . }}, persistentVolumeClaim: {claimName: drive-{{ . }}-{{ $name }}-0}}
+            - {name: {{ .name }}, persistentVolumeClaim: {claimName: {{ .name }}-{{ $name }}-0}}
             {{- end }}
             {{- include "objstore.volumes" . | nindent 12 }}
 {{- end }}

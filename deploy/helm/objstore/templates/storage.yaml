@@ -2,7 +2,7 @@
 {{- $name := include "objstore.name" . -}}
 {{- $isCluster := include "objstore.isCluster" . -}}
 {{- $storage := .Values.storage -}}
-{{- $drives := until (int .Values.persistence.drives) -}}
+{{- $drives := include "objstore.drives" . | fromJsonArray -}}
 {{- $stopWait := ternary 0 (int $storage.stopWaitSeconds) (empty $isCluster) -}}
 {{- $setup := .Values.setup | default dict -}}
 {{- $annotations := deepCopy ($storage.podAnnotations | default dict) -}}
@@ -55,7 +55,7 @@ spec:
       {{- end }}
       containers:
         - {{ include "objstore.container" . | indent 10 | trim }}
-          args: [serve{{ range $drives }}, /data/{{ . }}{{ end }}]
+          args: [serve{{ range $drives }}, {{ .argument }}{{ end }}]
           env:
             {{- if $isCluster }}
             - name: POD_NAME
@@ -82,7 +82,7 @@ spec:
           resources: {{ toJson $storage.resources }}
           volumeMounts:
             {{- range $drives }}
-            - {name: drive-{{ . }}, mountPath: /data/{{ . }}}
+            - {name: {{ .name }}, mountPath: {{ .path }}}
             {{- end }}
             {{- include "objstore.volumeMounts" . | nindent 12 }}
             {{- if $setup.file }}
@@ -100,18 +100,18 @@ spec:
     {{- range $drives }}
     - apiVersion: v1
       kind: PersistentVolumeClaim
-      metadata: {name: drive-{{ . }}}
+      metadata: {name: {{ .name }}}
       spec:
         accessModes: [{{ $.Values.persistence.accessMode }}]
-        {{- with $.Values.persistence.storageClass }}
+        {{- with .storageClass }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: {storage: {{ $.Values.persistence.size }}}
+          requests: {storage: {{ .size }}}
     {{- end }}
   {{- else }}
         {{- range $drives }}
-        - {name: drive-{{ . }}, emptyDir: {sizeLimit: {{ $.Values.persistence.size }}}}
+        - {name: {{ .name }}, emptyDir: {sizeLimit: {{ .size }}}}
         {{- end }}
   {{- end }}
 {{- if $isCluster }}
