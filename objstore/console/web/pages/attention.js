@@ -5,7 +5,7 @@ import { problemText } from "../parts/health.js";
 import { href } from "../router.js";
 import { may } from "../state/session.js";
 import { t, textOr } from "../texts.js";
-import { offlineNodes } from "./drive.js";
+import { noRedundancy, offlineNodes } from "./drive.js";
 
 /** @typedef {{kind: "bad" | "warn", text: string, href: string}} Alert */
 
@@ -43,7 +43,8 @@ export function* driveAlerts({ drives }) {
   if (offline.length) yield alert("bad", t("attention.offline", about(offline)), link);
   if (full.length) yield alert("warn", t("attention.full", about(full)), link);
   if (failing.length) yield alert("warn", t("attention.errors", about(failing)), link);
-  if (drives.length === 1) yield alert("warn", t("drives.one"), link);
+  const warning = noRedundancy(drives);
+  if (warning) yield alert("warn", warning, link);
 }
 
 /** @param {Api.Nodes} cluster */

@@ -13,7 +13,7 @@ import { usePolling, useRepeated } from "../state/repeated.js";
 import { isCluster, may } from "../state/session.js";
 import { t } from "../texts.js";
 import { Healing } from "./activity.js";
-import { DriveCell, schemeWords } from "./drive.js";
+import { driveCells, noRedundancy, schemeWords } from "./drive.js";
 import { Nodes } from "./nodes.js";
 import { Tolerance } from "./tolerance.js";
 
@@ -54,19 +54,13 @@ function HealingJobs() {
 /** @param {Api.Cluster & {places?: Api.Explanation, report?: Api.HealthReport}} props */
 function Drives({ scheme, drives, ring, report, places }) {
   const away = drives.filter(({ is_up: isUp }) => !isUp).length;
-  const isAlone = drives.length === 1;
+  const warning = noRedundancy(drives);
   const title = away
     ? t("drives.away", { count: away, all: drives.length })
-    : isAlone
-      ? t("drives.one")
-      : t("drives.all", { count: drives.length });
+    : warning || t("drives.all", { count: drives.length });
   return [
-    h(Health, { ...healthOf(report, isAlone), title }, !isAlone && h("p", null, schemeWords(scheme))),
-    h(
-      "ul",
-      { class: "drives" },
-      drives.map((drive, at) => h(DriveCell, { drive, number: at + 1, ring, places, key: drive.directory })),
-    ),
+    h(Health, { ...healthOf(report, Boolean(warning)), title }, !warning && h("p", null, schemeWords(scheme))),
+    h("ul", { class: "drives" }, driveCells({ drives, ring, places })),
   ];
 }
 

@@ -17,8 +17,32 @@ export function schemeWords(scheme) {
   return data === 1 ? t("scheme.copies", { count: data + parity }) : t("scheme.pieces", { data, parity });
 }
 
+/**
+ * Return the warning for a store with only one data drive, or "" if it has more.
+ *
+ * @param {Api.Drive[]} drives
+ */
+export function noRedundancy(drives) {
+  const catalogs = drives.filter(({ role }) => role === "catalog").length;
+  if (drives.length - catalogs !== 1) return "";
+  if (catalogs === 0) return t("drives.one");
+  return t(catalogs === 1 ? "drives.both" : "drives.one-data");
+}
+
+/**
+ * Draw the drives of one node. Each role is numbered separately.
+ *
+ * @param {{drives: Api.Drive[], ring: Api.RingShape, places?: Api.Explanation}} props
+ */
+export const driveCells = ({ drives, ring, places }) =>
+  drives.map((drive) => {
+    const number = drives.filter(({ role }) => role === drive.role).indexOf(drive) + 1;
+    return h(DriveCell, { drive, number, ring, places, key: drive.directory });
+  });
+
 /** @param {{drive: Api.Drive, number: number, ring: Api.RingShape, places?: Api.Explanation}} props */
-export function DriveCell({ drive, number, ring, places }) {
+function DriveCell({ drive, number, ring, places }) {
+  const isCatalog = drive.role === "catalog";
   const { slot, directory, is_up: isUp, cause, size_bytes: size, free_bytes: free, errors } = drive;
   const shards = places?.blocks.flatMap((block) => block.shards).filter((shard) => shard.slot === slot) ?? [];
   const bad = shards.filter(({ state }) => state !== "good").length;
@@ -34,11 +58,12 @@ export function DriveCell({ drive, number, ring, places }) {
     h(
       "header",
       null,
-      h("strong", null, t("drive", { number })),
+      h("strong", null, t(isCatalog ? "drive.catalog" : "drive", { number })),
       h("span", { class: `state ${state === "up" ? "good" : "bad"}` }, t(`drive.${state}`)),
     ),
     h("code", null, h(Name, null, directory)),
     isUp ? room : cause && h("p", { class: "bad" }, said(cause)),
+    isCatalog && h("p", { class: "quiet" }, t("drive.catalog.about")),
     drive.slowness && h("p", { class: "bad" }, said(drive.slowness)),
     drive.next_step && h("p", null, said(drive.next_step)),
     h(Strip, { ring, slot, places }),

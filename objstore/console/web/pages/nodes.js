@@ -14,7 +14,7 @@ import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { said, t, textOr } from "../texts.js";
-import { DriveCell, isOnline, offlineNodes, schemeWords } from "./drive.js";
+import { driveCells, isOnline, offlineNodes, schemeWords } from "./drive.js";
 import { openNodeChange } from "./node_change.js";
 
 const LOOK_MS = 10_000;
@@ -41,11 +41,11 @@ export function Nodes({ scheme, drives, ring, report, places, children }) {
         h(
           NodeBox,
           { node, cluster, changed: reload, key: node.address },
-          drives
-            .filter((drive) => (drive.node || own) === node.address)
-            .map((drive, at) =>
-              h(DriveCell, { drive: withoutNode(drive, node), number: at + 1, ring, places, key: drive.directory }),
-            ),
+          driveCells({
+            drives: drives.filter((drive) => (drive.node || own) === node.address).map((drive) => withoutNode(drive, node)),
+            ring,
+            places,
+          }),
         ),
       ),
     ),
