@@ -36,6 +36,7 @@ from objstore.cluster.nodes import (
 )
 from objstore.cluster.ring_stripes import assign_striped
 from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
+from objstore.cluster.small_catalog import is_small, small_catalog_drives
 from objstore.cluster.tolerance import domains_needed, drive_tolerance_for, read_tolerance
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError
@@ -243,6 +244,12 @@ async def local_metadata_ring(
     local = [Member(drive, node, ONE_ZONE) for drive in drives if drive not in twins]
     members = in_domains([*others, *local], nodes, await zones_of(control), alone="site")
     rule = await _replica_rule(control, members)
+    names = [member.drive for member in (*others, *local)]
+    if is_small(names, rule.marks):
+        chosen = small_catalog_drives(names, rule.marks, {member.drive for member in known})
+        members = tuple(member for member in members if member.drive in chosen)
+        width = min(METADATA_WIDTH, len(members))
+        return next_ring(newest, members, partitions=METADATA_PARTITIONS, width=width)
     members, catalog = _by_role(members)
     members = rule.unmarked(members)
     width = max(METADATA_WIDTH, rule.replicas(members))

@@ -9,7 +9,7 @@ from objstore.drives.startup_facts import DirectoryProbe, RecordedLayout
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, is_catalog_drive, role_of
 from objstore.model.startup import StartupError
 
-__all__ = ["reject_lost_data_drives", "reject_unreplicated_catalog_drives", "reject_wrong_roles"]
+__all__ = ["reject_lost_data_drives", "reject_wrong_roles"]
 
 _LIST_AS: Final = {
     DATA_ROLE: "list it as a data directory",
@@ -56,14 +56,4 @@ def reject_lost_data_drives(probes: Sequence[DirectoryProbe], known: RecordedLay
             f"too few of the store's data drives are available to let {', '.join(new)} replace the others",
             *sorted(f"{known.members[drive]}: not listed, or not mounted" for drive in missing),
             next_step="mount and list the missing directories. If their drives are lost, mount empty filesystems at their paths",
-        )
-
-
-def reject_unreplicated_catalog_drives(
-    probes: Sequence[DirectoryProbe], *, is_replicated: bool
-) -> None:
-    if not is_replicated and any(s.role == CATALOG_ROLE for s in probes):
-        raise StartupError(
-            "catalog_dirs: a catalog drive needs a store with three or more data directories",
-            next_step="remove this setting",
         )

@@ -1,4 +1,4 @@
-"""Opens the control store of a standalone node with three or more data directories, where the control store is replicated."""
+"""Opens the control store of a standalone node whose catalog is replicated. Each directory has a copy."""
 
 from __future__ import annotations
 

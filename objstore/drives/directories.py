@@ -54,6 +54,7 @@ from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
+from objstore.drives.linked_catalog import reject_linked_catalogs
 from objstore.drives.startup_plan import (
     Action,
     DirectoryPlan,
@@ -86,7 +87,7 @@ from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
 from objstore.storage.volume_probe import MANDATORY_LOCKS
-from objstore.survey import attempt, guarded, hangs
+from objstore.survey import attempt, guarded, hangs, responding
 from objstore.tasks import Changes, shielded
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
@@ -167,6 +168,10 @@ class DataDirectories:
         """Whether this is the first server start, which creates the object store."""
         self.is_asleep: Callable[[], bool] = bool
         """Returns whether housekeeping must leave the drives alone. See `objstore.drives.sleep`."""
+        self.control_voters: Callable[[], Sequence[str]] = tuple
+        """Returns the drives that vote in the replicated control store of a standalone node."""
+        self.has_only_replica: Callable[[DriveId], bool] = lambda _drive: False
+        """Returns whether a drive has the only replica of some partition of a standalone node's replicated catalog."""
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
         self._run = 0
@@ -218,6 +223,9 @@ class DataDirectories:
 
     def open(self) -> None:
         """Open the existing drives or, at the very first startup, format all directories as drives. Raises `StartupError`."""
+        if self.is_replicated:
+            planned_open = (Path(p.path) for p in self._plan.places if p.action is Action.OPEN)
+            reject_linked_catalogs(responding([*planned_open]))
         for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             if planned.action is Action.OPEN:
                 self._open(data_dir)
@@ -368,12 +376,24 @@ class DataDirectories:
 
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown in each online data directory. The caller must not write to the drives afterwards."""
-        if not self.is_replicated and hangs(self.listed[0].directory):
-            return  # The only catalog would look older than the other drive.
-        for data_dir in self.listed:
-            with suppress(OSError):
-                if data_dir.drive is not None and self._has_run and not hangs(data_dir.directory):
-                    self._mark(data_dir, is_closed=True)
+        needed = [one for one in self.listed if self.control_voters() == (one.drive_id,)]
+        needed = needed if self.is_replicated else self.listed[:1]
+        # Otherwise the only catalog would look older than the other drives.
+        if self._has_run and all(map(self._mark_closed, needed)):
+            for data_dir in self.listed:
+                if data_dir not in needed:
+                    self._mark_closed(data_dir)
+
+    def is_irreplaceable(self, drive: DriveId) -> bool:
+        """Return whether no other drive could refill the catalog or the control store of this one."""
+        return self.control_voters() == (drive,) or self.has_only_replica(drive)
+
+    def _mark_closed(self, data_dir: DataDirectory) -> bool:
+        with suppress(OSError):
+            if data_dir.drive is not None and not hangs(data_dir.directory):
+                self._mark(data_dir, is_closed=True)
+                return True
+        return False
 
     def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:
         if is_overlaid(data_dir.directory):

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore import machine
-from objstore.cluster.control.keys import DRIVE_MARKS, MEMBERS_KEY, TERM_KEY
+from objstore.cluster.control.keys import DRIVE_MARKS, FOUNDED, MEMBERS_KEY, TERM_KEY
 from objstore.cluster.control.reader import CACHE_KIB, ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
@@ -29,7 +29,7 @@ from objstore.cluster.drive_records import (
     same_directory,
 )
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.rings import DATA_RINGS
+from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.labels import copies_among, main_store, misplacement, read_labels
@@ -42,10 +42,11 @@ from objstore.machine.mounts import read_mounts
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.model.drive_roles import CATALOG_ROLE
+from objstore.model.drive_roles import CATALOG_ROLE, is_catalog_drive
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.model.system_entries import is_system_entry
+from objstore.placement import Ring
 from objstore.sqlite.file import OBSTACLES, forget_cached, open_reader
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
@@ -80,6 +81,8 @@ class ControlCopy(NamedTuple):
     cluster: str = ""
     addresses: Mapping[NodeId, str] = {}
     marked: frozenset[DriveId] = frozenset()
+    partitions_count: int = 0
+    """The number of catalog partitions that have replicas; 0 until all of them were created."""
 
 
 class _Drive(NamedTuple):
@@ -140,14 +143,17 @@ def discover_directories(
     probes[data_count:] = [replace(one, role=CATALOG_ROLE) for one in probes[data_count:]]
     if newest is None:
         return probes, None
-    local = (at for at in directories if at not in strays)
+    is_local = newest.is_replicated and remote is None
+    voters = _voters(at for at in directories if is_local and at not in strays)
+    is_concentrated = len(newest.control) == 1 or any(map(is_catalog_drive, records))
     return probes, RecordedLayout(
         node=node,
         is_replicated=newest.is_replicated,
         members={drive: record.path for drive, record in records.items()},
         marked=newest.marked,
         control=newest.control,
-        groups=_voter_sets(local) if newest.is_replicated and remote is None else frozenset(),
+        groups=frozenset(voters),
+        lacks_partitions=is_concentrated and len(voters) < newest.partitions_count,
         is_complete=newest.is_complete,
         run=newest.runs.last,
         runs=newest.runs.of_drives,
@@ -256,6 +262,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
     keys = TERM_KEY, MEMBERS_KEY, RUNS, CLUSTER_KEY
     term, members, runs, cluster = map(reader.get, keys)
     control = () if members is None else msgspec.json.decode(members.value, type=tuple[str, ...])
+    rings = reader.list(METADATA_RINGS, after="", limit=1) if reader.get(FOUNDED) else ()
     return ControlCopy(
         term=0 if term is None else int(term.value),
         revision=reader.revision(),
@@ -265,12 +272,13 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
         records=records_in(reader.list(DRIVES, after="", limit=0)),
         runs=Runs() if runs is None else msgspec.json.decode(runs.value, type=Runs),
         cluster="" if cluster is None else cluster.value.decode(),
+        partitions_count=Ring.decode(rings[0].value).partitions_count if rings else 0,
         marked=frozenset(marks_in(reader.list(DRIVE_MARKS, after="", limit=0))),
     )
 
 
-def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
-    """Return the distinct replica sets of the catalog partitions, each as the set of drives that hold a voting replica.
+def _voters(directories: Iterable[Path]) -> list[frozenset[DriveId]]:
+    """Return the drives that hold a voting replica, for each catalog partition that some directory has.
 
     If the directories disagree about a partition's voters, the directory with the most up-to-date log of that partition wins.
     """
@@ -283,7 +291,7 @@ def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
                     attempt(path, partial(_recovered, path), apsw.Connection.close)
                 ) as connection:
                     members.find(log_ends(connection))
-    return frozenset(frozenset(map(DriveId, m.voters)) for m in members.known.values())
+    return [frozenset(map(DriveId, m.voters)) for m in members.known.values()]
 
 
 def _recovered(path: Path) -> apsw.Connection:

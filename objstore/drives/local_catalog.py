@@ -1,7 +1,8 @@
-"""The replicated catalog of a standalone node with three or more directories: each holds one catalog file (`ReplicaStore`).
+"""The replicated catalog of a standalone node: each directory holds one catalog file (`ReplicaStore`).
 
-The metadata ring assigns three or five drives to each partition. The ring changes when a drive is added, marked or removed,
-or when the number of drive failures to tolerate changes. `LocalCoordinator` then moves the replicas.
+The metadata ring assigns three or five drives to each partition, or one (`objstore.cluster.small_catalog`). The ring changes
+when a drive is added, marked or removed, or when the number of drive failures to tolerate changes. `LocalCoordinator` then
+moves the replicas.
 """
 
 from __future__ import annotations
@@ -12,11 +13,13 @@ from itertools import filterfalse
 from typing import Final
 
 from objstore.cluster.control.keys import FOUNDED
+from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, read_rings
+from objstore.cluster.small_catalog import is_small
 from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
@@ -88,14 +91,16 @@ class NodeReplicas(ReplicaStores):
         If the set of drives has changed, a new version of the metadata ring is published. Drives that are no longer configured on
         this node are dropped from the ring. They stay only if `drives` has fewer data drives than a partition has replicas.
         """
+        marks = await read_marks(self._control)
         data_count = sum(not is_catalog_drive(drive) for drive in drives)
         if data_count < domains_needed(await read_tolerance(self._control)):
             drives = [*drives, *filterfalse(is_catalog_drive, self._unlisted)]
+        if is_small(drives, marks):
+            drives = list(dict.fromkeys([*drives, *self._unlisted]))
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
         rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
-        marks = await read_marks(self._control)
         # A marked drive may return, so it keeps its vote until another replica has taken over.
         self.coordinator.away = frozenset(
             map(ReplicaId, (*self._unlisted, *marks, *await read_twins(self._control)))
@@ -105,6 +110,23 @@ class NodeReplicas(ReplicaStores):
         self.stamp = self._clock if has_others else None
         for store in self.coordinator.stores:
             store.stamp_by(self.stamp)
+
+    @property
+    def sole_drive(self) -> DriveId | None:
+        """The drive to which the ring assigns the whole catalog, if it has only one replica."""
+        ring = self._ring
+        return ring.members[0].drive if ring is not None and ring.width == 1 else None
+
+    def is_only_voter(self, drive: DriveId) -> bool:
+        """Return whether a drive has the only replica of some partition."""
+        return self.coordinator.is_only_voter(ReplicaId(drive))
+
+    async def assign_control_votes(self, control: ReplicatedControlStore) -> None:
+        """Let the control store's voters follow the catalog, so that it needs no other drive. Raises `Unavailable`."""
+        if self.sole_drive is not None:
+            await control.confine(self.sole_drive)
+        else:
+            await control.avoid({*await read_marks(control), *await read_twins(control)})
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
         """Return whether every committed log entry would still be on a majority of replicas if `drive` lost its catalog file.
@@ -125,6 +147,7 @@ class NodeReplicas(ReplicaStores):
         """Create the initial replicas of all catalog partitions, unless that was done before.
 
         When an unreplicated catalog becomes replicated, the drive that already holds a partition starts as its only voter.
+        A single replica always starts on the first drive, which cannot be missing when an interrupted conversion is resumed.
         """
         if await self._control.get(FOUNDED) is not None:
             return
@@ -134,6 +157,8 @@ class NodeReplicas(ReplicaStores):
             for partition in map(PartitionId, range(METADATA_PARTITIONS))
             if ring is not None
         }
+        if self.sole_drive is not None:
+            initial = dict.fromkeys(initial, Membership((ReplicaId(data_dirs[0].drive_id),)))
         for data_dir in data_dirs:
             store = stores.get(data_dir.drive_id)
             left = [] if store is None else store.reader.partitions()

@@ -323,6 +323,8 @@ class DriveMonitor:
         """
         if not self._replicas.is_released(data_dir.drive_id):
             return None
+        if state is not DriveState.FINE and self._dirs.is_irreplaceable(data_dir.drive_id):
+            return None  # Nothing could refill it, and its files may come back.
         if state is DriveState.BLANK:
             return self._reformat if polls >= SETTLED_POLLS else None
         if state is DriveState.NO_CATALOG:

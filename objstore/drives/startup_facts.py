@@ -76,6 +76,8 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     """The drives that hold a copy of the control store. Startup needs a majority of them."""
     groups: frozenset[frozenset[DriveId]] = frozenset()
     """The replica sets of the catalog partitions, each given as a set of drives. Startup needs a majority of each set."""
+    lacks_partitions: bool = False
+    """Whether no readable catalog file has some partition, although one drive or the catalog drives can have all its replicas."""
     is_complete: bool = True
     """Whether the store's first startup has finished. If it has, a catalog must exist."""
     run: int = 0

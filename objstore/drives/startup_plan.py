@@ -31,7 +31,6 @@ from msgspec.structs import replace
 
 from objstore.drives.catalog_plan import (
     reject_lost_data_drives,
-    reject_unreplicated_catalog_drives,
     reject_wrong_roles,
 )
 from objstore.drives.startup_facts import NO_DRIVE, NO_NODE, DirectoryProbe, RecordedLayout
@@ -52,7 +51,7 @@ __all__ = [
 ]
 
 REPLICATED_MIN: Final = 3
-"""Minimum number of data directories for a replicated catalog."""
+"""Minimum number of data directories for a replicated catalog, unless there is a catalog directory."""
 
 
 _MISSING = "its drive is not there: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
@@ -134,7 +133,6 @@ def decide(
         raise _cluster_error(probes)
     reject_wrong_roles(probes, known)
     plan = _plan(probes, store, known)
-    reject_unreplicated_catalog_drives(probes, is_replicated=plan.is_replicated)
     roles = {s.path: s.role for s in probes}
     return replace(plan, places=tuple(replace(p, role=roles[p.path]) for p in plan.places))
 
@@ -275,8 +273,8 @@ def _bootstrap(
     )
 
 
-def _has_enough_to_replicate(probes: Iterable[DirectoryProbe]) -> bool:
-    return sum(s.role == DATA_ROLE for s in probes) >= REPLICATED_MIN
+def _has_enough_to_replicate(probes: Sequence[DirectoryProbe]) -> bool:
+    return len(probes) >= REPLICATED_MIN or any(s.role == CATALOG_ROLE for s in probes)
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
@@ -419,7 +417,11 @@ def _freshness(
     """
     if s.run < known.runs.get(s.drive, 0):
         return Freshness.STALE
-    others = (other for other in probes if other.drive in known.members and other is not s)
+    others = [other for other in probes if other.drive in known.members and other is not s]
+    # The only voter is the first drive to record a clean shutdown.
+    is_overtaken = not s.is_closed and any(o.is_closed and o.run == s.run for o in others)
+    if is_overtaken and known.control == {s.drive}:
+        return Freshness.STALE
     if _is_live_copy(s) and not all(_is_live_copy(other) for other in others):
         return Freshness.LIVE_COPY
     return Freshness.CURRENT
@@ -457,7 +459,7 @@ def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
 def _plan_unreplicated(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, plan: StartupPlan
 ) -> StartupPlan:
-    """Plan the startup of a store with an unreplicated catalog. Three or more directories switch it to a replicated catalog."""
+    """Plan the startup of a store with an unreplicated catalog. A third or a catalog directory makes it replicated."""
     primaries = [s for s in probes if s.has_control]
     if len(primaries) > 1:
         raise StartupError(
@@ -491,7 +493,7 @@ def _plan_unreplicated(
     if is_replicated and offline:
         raise StartupError(
             f"{offline[0].path} cannot be used: {offline[0].cause}",
-            next_step="to add a third directory, first bring the existing directories online, or omit the failed one",
+            next_step="to add a directory, first bring the existing directories online, or omit the failed one",
         )
     return replace(plan, is_replicated=is_replicated, places=places)
 
@@ -506,6 +508,8 @@ def _require_majorities(
     short = {group for group in known.groups if not _is_majority(catalogs, group)}
     if not _is_majority(controls, known.control):
         short.add(known.control)
+    if known.lacks_partitions:
+        short.add(frozenset(known.members))
     if not short:
         return
     members = [s for s in probes if s.drive in known.members]
@@ -515,6 +519,13 @@ def _require_majorities(
         raise _mixed_error(members)
     needed = frozenset[DriveId]().union(*short) - (controls & catalogs)
     causes = sorted(_why_missing(drive, probes, known, places) for drive in needed)
+    if known.lacks_partitions or len(known.control) == 1:
+        damaged = (s.path for s in members if s.drive in known.control)
+        raise StartupError(
+            "the store's current catalog is not available, and is never replaced with an empty or older one",
+            *(causes or (f"{path}: its catalog is damaged or incomplete" for path in damaged)),
+            next_step="mount and list the drives with the current catalog; if it is lost, restore the store from a backup",
+        )
     raise StartupError(
         "too few of the store's directories are available: the latest writes could be missing",
         *causes,

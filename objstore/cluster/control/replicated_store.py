@@ -1,4 +1,4 @@
-"""The control store of a standalone node with three or more drives, replicated on up to five of them by one process.
+"""The control store of a standalone node with a replicated catalog, kept on up to five of them by one process.
 
 Guarantees
     * A write is committed and acknowledged when a majority of the replicas has it on stable storage. Reads come from memory and
@@ -44,7 +44,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""The minimum number of voting replicas. A store that has this many never drops below it, even if some voters are offline."""
+"""The minimum number of voting replicas. Only `confine` goes below it: voters that are offline keep their votes."""
 _INTERNAL: Final = "control/"
 
 
@@ -194,6 +194,13 @@ class ReplicatedControlStore:
             self._avoided = names
             usable = (n for n in self._replicas if n in self.members or self._is_in_service(n))
             await self._set_members(_choose(self.members, [n for n in usable if n not in names]))
+
+    async def confine(self, name: str) -> None:
+        """Make a replica the only voter, if it is in service. The others still get every write. Raises `Unavailable`."""
+        async with self._writing:
+            self._check_service()
+            if self._is_in_service(name):
+                await self._set_members((name,))
 
     async def _set_members(self, members: tuple[str, ...]) -> None:
         if set(members) != set(self.members):

@@ -200,6 +200,10 @@ class LocalCoordinator(ReplicaHost):
 
     # --- membership
 
+    def is_only_voter(self, replica: ReplicaId) -> bool:
+        """Return whether some partition has no other voter."""
+        return any(members.voters == (replica,) for members in self._voters.values())
+
     async def _reconcile(self) -> None:
         """Make the next membership change of each partition whose replicas differ from those that the ring assigns to it.
 
@@ -214,7 +218,8 @@ class LocalCoordinator(ReplicaHost):
         steps = next_steps(view, unaligned, usable=usable, kept=kept)
         for partition, gone in steps.aligning.items():
             leader = self._stores[self._assignments[partition].leader]
-            leader.post(Reconcile(partition, self._members.wanted[partition], gone))
+            offline = self._offline(self._voters[partition].voters)
+            leader.post(Reconcile(partition, self._members.wanted[partition], gone, offline))
         if steps.moves:
             await self._assign(steps.moves)
 

@@ -1,4 +1,4 @@
-"""The backend for three or more directories: the control store and the catalog are replicated across them."""
+"""The backend for three or more directories, or a catalog drive: the control store and the catalog are replicated across them."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from objstore import timeouts
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.drive_marks import Marks, read_marks
-from objstore.cluster.drive_twins import read_twins
+from objstore.cluster.drive_marks import Marks
 from objstore.config.settings import Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.control_store import open_control
@@ -27,7 +26,7 @@ from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
-from objstore.model.drive_roles import CATALOG_ROLE
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, is_catalog_drive
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import DriveId
@@ -39,6 +38,7 @@ from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import (
     add_health_checks,
     load_root_keys,
+    sole_catalog_notice,
     standalone_tolerance,
     startup_notices,
     store_initial_tolerances,
@@ -57,7 +57,7 @@ _ELECTIONS_S: Final = 5.0
 
 @dataclass(kw_only=True)
 class MultidriveBackend(Backend):
-    """No directory is special: any minority of them can fail."""
+    """Any minority of the catalog's replicas can fail."""
 
     control: ReplicatedControlStore
     host: LocalCoordinator
@@ -118,13 +118,23 @@ async def _wait_for_leaders(host: LocalCoordinator) -> None:
 
 
 async def _give_votes_to_catalog_drives(
-    control: ReplicatedControlStore, directories: DataDirectories
+    control: ReplicatedControlStore, directories: DataDirectories, replicas: NodeReplicas
 ) -> None:
     if directories.paths(CATALOG_ROLE):
-        with suppress(
-            ObjstoreError
-        ):  # The present voters are safe, and the next start tries again.
-            await control.avoid({*await read_marks(control), *await read_twins(control)})
+        # After an error, the present voters are safe, and the next start tries again.
+        with suppress(ObjstoreError):
+            await replicas.assign_control_votes(control)
+
+
+def _sole_replica_notices(directories: DataDirectories, sole: DriveId | None) -> list[str]:
+    paths = {site.drive_id: site.path for site in directories.listed} | directories.unlisted
+    data = [str(path) for path in directories.paths(DATA_ROLE)]
+    if sole is None or (len(data) == 1 and not is_catalog_drive(sole)):
+        return []
+    notice = sole_catalog_notice(paths[sole])
+    if is_catalog_drive(sole):
+        notice += f". The store depends on both {data[0]} and {paths[sole]}: if either fails, you need a backup"
+    return [notice]
 
 
 async def open_multidrive(
@@ -133,6 +143,7 @@ async def open_multidrive(
     """Open the control store on the formatted drives, format new or wiped drives, then open the catalog."""
     is_offline = process.mode is not Mode.SERVER
     control = await open_control(process.stack, directories)
+    directories.control_voters = lambda: control.members
 
     async def adopt(site: DataDirectory, instead_of: DriveId) -> None:
         path = site.directory / CONTROL_FILE_NAME
@@ -149,6 +160,7 @@ async def open_multidrive(
     )
     process.stack.push_async_callback(replicas.close)
     await replicas.open(directories.listed, fresh=fresh)
+    directories.has_only_replica = replicas.is_only_voter
     await process.start(replicas.coordinator.run)
     rings = await open_rings(control, directories.drives, keeps_ring=is_offline)
     directories.finish_bootstrap()
@@ -156,18 +168,20 @@ async def open_multidrive(
 
     async def on_return(site: DataDirectory) -> None:
         await root_keys.add_directory(site.directory)
-        await _give_votes_to_catalog_drives(control, directories)
+        await _give_votes_to_catalog_drives(control, directories, replicas)
 
-    async def place_catalog(marks: Marks) -> None:
+    async def place_catalog(_marks: Marks) -> None:
         await replicas.place([site.drive_id for site in directories.listed])
-        await control.avoid({*marks, *await read_twins(control)})
+        await replicas.assign_control_votes(control)
 
     inventory = DriveInventory(control, directories, settings.storage.drive_out_after_s)
     if is_offline:
         await _wait_for_leaders(replicas.coordinator)
     else:
-        await _give_votes_to_catalog_drives(control, directories)
+        await _give_votes_to_catalog_drives(control, directories, replicas)
         await process.start(DriveMonitor(directories, control, replicas, on_return=on_return).run)
+    notices = await startup_notices(control, rings, directories)
+    notices += _sole_replica_notices(directories, replicas.sole_drive)
     backend = MultidriveBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
@@ -178,7 +192,7 @@ async def open_multidrive(
         rings=rings,
         root_keys=root_keys.keys,
         root_key_manager=root_keys,
-        notices=await startup_notices(control, rings, directories),
+        notices=notices,
         host=replicas.coordinator,
         replicas=replicas,
         lease=None,

@@ -1,4 +1,4 @@
-"""The backend for one or two directories: the control store and the catalog are single files in the first one."""
+"""The backend for one or two data directories and no catalog drive: the first has the control store and the catalog."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import (
     add_health_checks,
     load_root_keys,
+    sole_catalog_notice,
     standalone_tolerance,
     startup_notices,
     store_initial_tolerances,
@@ -110,9 +111,7 @@ async def open_single(
     root_keys = await load_root_keys(settings, control, directories, process.mode)
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:
-        notices.append(
-            f"Catalog       object names, metadata and small objects are stored only in {home.directory}, without redundancy"
-        )
+        notices.append(sole_catalog_notice(home.directory))
     copies = [site.drive for site in others if site.drive is not None]
     monitor = CatalogDriveMonitor(home.drive, copies, on_fatal=end_process)
     backend = SingleBackend(

@@ -55,6 +55,7 @@ __all__ = [
     "add_health_checks",
     "load_root_keys",
     "open_directories",
+    "sole_catalog_notice",
     "standalone_tolerance",
     "startup_notices",
     "store_initial_tolerances",
@@ -220,6 +221,10 @@ def standalone_tolerance(
         domain=backend.failure_domain,
         is_reduced=backend.settings.s3.is_reduced,
     )
+
+
+def sole_catalog_notice(directory: Path | str) -> str:
+    return f"Catalog       object names, metadata and small objects are stored only in {directory}, without redundancy"
 
 
 async def startup_notices(
