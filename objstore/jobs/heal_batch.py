@@ -20,6 +20,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import PartitionId
 from objstore.model.objects import Extent
+from objstore.replication.drive_batches import BATCH_SHARDS_MAX
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.rpc.client import RemoteNode
@@ -42,7 +43,7 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 EXTENTS_AT_ONCE: Final = 24
-"""The nodes share this limit, because they often all write to the same drive."""
+"""The nodes share this limit, because they often all write to the same drive. A small extent counts as a fraction."""
 _NODE_EXTENTS_MIN: Final = 2
 _BYTES_AT_ONCE: Final = 48 * MIB
 """The blocks that a job has in flight on one node."""
@@ -96,15 +97,14 @@ async def heal_each(
     extent_of: Callable[[T], Extent],
     extents_at_once: int = EXTENTS_AT_ONCE,
 ) -> list[R]:
-    """Heal extents in parallel and in bounded memory."""
+    """Heal extents in parallel and in bounded memory. Many small ones run at once, to fill the batches of the drives."""
 
-    def bytes_in_flight(item: T) -> int:
+    def weigh(item: T) -> int:
         extent = extent_of(item)
-        return min(extent.size, BLOCKS_AT_ONCE * extent.block_size)
+        share = min(extent.size * EXTENTS_AT_ONCE, _BYTES_AT_ONCE) // extents_at_once
+        return max(share, min(extent.size, BLOCKS_AT_ONCE * extent.block_size))
 
-    return await in_parallel(
-        items, heal, extents_at_once, weigh=bytes_in_flight, weight_max=_BYTES_AT_ONCE
-    )
+    return await in_parallel(items, heal, BATCH_SHARDS_MAX, weigh=weigh, weight_max=_BYTES_AT_ONCE)
 
 
 async def spread(

@@ -105,6 +105,14 @@ async def _note_failure(data: DataStore, extent: Extent, block: int, error: Objs
         await data.on_loss(extent.data_id)
 
 
+async def _repair_reported(data: DataStore, entry: tuple[tuple[DataId, int, int], Extent]) -> None:
+    (_, _, block), extent = entry
+    try:
+        await data.repair(extent, block)
+    except ObjstoreError as error:
+        await _note_failure(data, extent, block, error)  # The next read reports it again.
+
+
 class Repairer(Job):
     """Repairs the blocks in the repair queue, and the blocks that readers report as damaged."""
 
@@ -154,11 +162,8 @@ class Repairer(Job):
         if data is None:
             return JobState.IDLE
         while self._damaged:
-            (_, _, block), extent = self._damaged.popitem()
-            try:
-                await data.repair(extent, block)
-            except ObjstoreError as error:
-                await _note_failure(data, extent, block, error)  # The next read reports it again.
+            reported = [self._damaged.popitem() for _ in range(min(len(self._damaged), _BATCH))]
+            await heal_each(reported, partial(_repair_reported, data), lambda entry: entry[1])
 
         repair = partial(self._heal, data)
         rounds = self._rounds

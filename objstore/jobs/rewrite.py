@@ -43,7 +43,7 @@ class Rewriter:
         planned = await planned_copy(data, old, data_id, scheme)
         async with margin.rewriting(old, planned) if margin else nullcontext():
             extent = await copy_extent(
-                data, old, data_id, is_reduced=is_reduced, may_fall_back=False
+                data, old, data_id, is_reduced=is_reduced, may_fall_back=False, is_batched=True
             )
         command = ReplaceExtent(
             op_id=self.ids.op(),

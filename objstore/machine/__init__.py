@@ -28,6 +28,7 @@ from __future__ import annotations
 
 from objstore.machine.channels import Channel, channel_from_parent, open_channel
 from objstore.machine.clocks import boot_id, boot_time_ns, boot_time_s
+from objstore.machine.disk_order import disk_position, sync_filesystem, write_out
 from objstore.machine.features import LACKING
 from objstore.machine.files import (
     DIRECT,
@@ -173,6 +174,7 @@ __all__ = [
     "descriptors",
     "descriptors_of",
     "detect_dead_peer",
+    "disk_position",
     "duplicate_above",
     "end_tls_input",
     "entry_status",
@@ -239,6 +241,7 @@ __all__ = [
     "sync_directory",
     "sync_everything",
     "sync_file",
+    "sync_filesystem",
     "take_over_signals",
     "tune_allocator",
     "unacknowledged_bytes",
@@ -256,4 +259,5 @@ __all__ = [
     "write_at",
     "write_buffers",
     "write_buffers_at",
+    "write_out",
 ]

@@ -18,6 +18,7 @@ __all__ = [
     "locks_exclude",
     "reports_errors_at_sync",
     "shared_folder_type",
+    "syncs_as_a_whole",
     "zfs_pool",
 ]
 
@@ -25,6 +26,8 @@ _COPY_ON_WRITE: Final = (0x9123683E, 0xCA451A4E, 0x3434)
 """The `statfs(2)` types of btrfs, bcachefs and NILFS."""
 _WRITE_BEHIND: Final = (0x6969, 0xFF534D42, 0xFE534D42, 0x00C36400, 0x01021997, 0x65735546)
 """The magic numbers of NFS, CIFS, SMB2, CephFS, 9P and FUSE."""
+_SYNCED_AS_A_WHOLE: Final = ("ext4", "xfs", "btrfs")
+"""On others, such as FUSE, `syncfs(2)` can return before the data is durable."""
 _OVERLAY: Final = 0x794C7630
 _ZFS: Final = 0x2FC12FC1
 _SHARED_FOLDERS: Final = frozenset(
@@ -66,6 +69,19 @@ def shared_folder_type(directory: Path) -> str:
 def reports_errors_at_sync(directory: Path) -> bool:
     """Return whether the filesystem can accept a write, and find out only at the sync that its server has no space for it."""
     return _kind_and_inodes(directory)[0] in _WRITE_BEHIND
+
+
+def syncs_as_a_whole(directory: Path) -> bool:
+    """Return whether a sync of the whole filesystem is a reliable and cheap way to sync many files of a directory.
+
+    It also waits for the writes of other programs. So the filesystem must look dedicated: it is not the system's, and the
+    directory is its top or directly in that.
+    """
+    mount = _mount(directory)
+    if mount.kind not in _SYNCED_AS_A_WHOLE or mount.point == Path("/"):
+        return False
+    depth = len(directory.resolve().parts) - len(mount.point.parts)
+    return depth + len(Path(mount.source).parts[1:]) <= 1
 
 
 def locks_exclude(first: int, second: int) -> bool:

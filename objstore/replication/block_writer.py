@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -24,9 +24,10 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced
 from objstore.replication.background import Background
 from objstore.replication.domains import Nodes, Zones
+from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.locations import Drives
 from objstore.replication.write import BlockWrite, Send
-from objstore.storage import NewShard
+from objstore.storage import Drive, NewShard
 from objstore.storage.drive import is_slow
 
 __all__ = ["BlockWriter", "WriteTimes"]
@@ -34,6 +35,8 @@ __all__ = ["BlockWriter", "WriteTimes"]
 _SAMPLES_COUNT: Final = 64
 _SLOW_FACTOR: Final = 3
 """A shard write is slow if it takes this many times the median latency of the last `_SAMPLES_COUNT` writes."""
+
+_Store: TypeAlias = Callable[[Drive, NewShard], Awaitable[None]]
 
 
 class WriteTimes(msgspec.Struct, frozen=True):
@@ -59,8 +62,16 @@ class WriteTimes(msgspec.Struct, frozen=True):
 class BlockWriter:
     """Writes the shards of a block to drives in parallel, and tracks the recent write latency."""
 
-    def __init__(self, drives: Drives, background: Background, times: WriteTimes) -> None:
+    def __init__(
+        self,
+        drives: Drives,
+        background: Background,
+        times: WriteTimes,
+        batches: DriveBatches | None = None,
+    ) -> None:
+        """With `batches`, concurrent blocks share their syncs."""
         self._drives = drives
+        self._store: _Store = _write_shard if batches is None else batches.write
         self._background = background
         self._times = times
         self._latencies_s: deque[float] = deque([0.0] * _SAMPLES_COUNT, maxlen=_SAMPLES_COUNT)
@@ -88,7 +99,9 @@ class BlockWriter:
             await self._write_alone(homes[0], shards)
             return ()
         core = BlockWrite(header.scheme, homes, spares, nodes, zones, tolerance)
-        flight = _Flight(core, shards, self._drives, self._background, self._latencies_s.append)
+        flight = _Flight(
+            core, shards, self._drives, self._store, self._background, self._latencies_s.append
+        )
         try:
             flight.send_all(
                 core.start([d for d in (*homes, *spares) if is_slow(self._drives.get(d))])
@@ -108,7 +121,7 @@ class BlockWriter:
         """Write in the caller's task. If the drive stores the shard after the deadline, the sweep removes it."""
         try:
             async with asyncio.timeout(self._times.deadline_s):
-                await self._drives[drive_id].write(shards)
+                await self._store(self._drives[drive_id], shards[0])
         except TimeoutError as error:
             raise DriveUnavailable("drive did not respond in time", drive=drive_id) from error
 
@@ -145,12 +158,14 @@ class _Flight:
         core: BlockWrite,
         shards: Sequence[NewShard],
         drives: Drives,
+        store: _Store,
         background: Background,
         note_latency: Callable[[float], None],
     ) -> None:
         self._core = core
         self._note_latency = note_latency
         self._shards = shards
+        self._store = store
         self._drives = drives
         self._background = background
         self._wait: tuple[Callable[[BlockWrite], bool], asyncio.Future[None]] | None = None
@@ -194,7 +209,7 @@ class _Flight:
             drive = self._drives.get(send.drive)
             if drive is None:
                 raise DriveUnavailable("drive cannot be reached", drive=send.drive)
-            await drive.write([self._shards[send.shard]])
+            await self._store(drive, self._shards[send.shard])
         except ObjstoreError as error:
             # The traceback would form a reference cycle that keeps the block's buffers alive.
             error.__cause__ = error.__context__ = None
@@ -217,6 +232,10 @@ class _Flight:
         drive = self._drives.get(send.drive)
         if drive is not None:
             await drive.delete([self._shards[send.shard].header.shard_id], at_once=True)
+
+
+def _write_shard(drive: Drive, shard: NewShard) -> Awaitable[None]:
+    return drive.write([shard])
 
 
 def _wake(waiter: asyncio.Future[None]) -> None:

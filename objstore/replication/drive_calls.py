@@ -6,7 +6,7 @@ Fields are only ever appended, with a default.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -14,7 +14,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.rpc.method import BulkMethod
 from objstore.storage import DriveUsage, ShardHeader, ShardId, TrashReport
-from objstore.storage.drive import NamePage, ShardLink
+from objstore.storage.drive import Depth, NamePage, ShardLink, ShardRequest
 
 __all__ = [
     "DELETE",
@@ -24,12 +24,16 @@ __all__ = [
     "PING",
     "PURGE_TRASH",
     "READ",
+    "READ_BATCH",
     "STAT",
     "TRASH_BYTES",
     "USAGE",
     "VERIFY",
     "WRITE",
+    "WRITE_BATCH",
+    "BatchResults",
     "Links",
+    "OfBatch",
     "OfDirectory",
     "OfDrive",
     "OfPage",
@@ -59,6 +63,17 @@ class OfRange(OfDrive, frozen=True):
     shard_id: ShardId
     start: int
     length: int
+
+
+class OfBatch(OfDrive, frozen=True):
+    """A request to read a batch of shards."""
+
+    requests: tuple[ShardRequest, ...]
+    depth: Depth
+
+
+BatchResults: TypeAlias = list[tuple[ShardHeader | None, bool]]
+"""For each shard, its header and whether it is missing. The payloads of those with a header follow, if they were requested."""
 
 
 class Shards(OfDrive, frozen=True):
@@ -108,6 +123,8 @@ USAGE: Final = BulkMethod[OfDrive, DriveUsage]("drive.usage", _TIMEOUT_S)
 WRITE: Final = BulkMethod[Shards, None]("drive.write", _TIMEOUT_S)
 LINK: Final = BulkMethod[Links, None]("drive.link", _TIMEOUT_S)
 READ: Final = BulkMethod[OfRange, None]("drive.read", _TIMEOUT_S)
+WRITE_BATCH: Final = BulkMethod[Shards, None]("drive.write-batch", _TIMEOUT_S)
+READ_BATCH: Final = BulkMethod[OfBatch, BatchResults]("drive.read-batch", _TIMEOUT_S)
 STAT: Final = BulkMethod[OfShard, ShardHeader]("drive.stat", _TIMEOUT_S)
 VERIFY: Final = BulkMethod[OfShard, ShardHeader]("drive.verify", _TIMEOUT_S)
 DELETE: Final = BulkMethod[Removal, int]("drive.delete", _TIMEOUT_S)

@@ -9,11 +9,14 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
+from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.locations import Drives
 from objstore.rpc.framed_bulk import register_framed_bulk
 from objstore.rpc.method import BulkMethod
 from objstore.rpc.router import Router
 from objstore.storage import Buffer, Drive, NewShard
+from objstore.storage.drive import Depth
+from objstore.tasks import gather
 
 __all__ = ["DriveService"]
 
@@ -30,6 +33,8 @@ class DriveService:
 
     def __init__(self, drives: Drives) -> None:
         self._drives = drives
+        self._batches = DriveBatches()
+        """Joins the batches that several nodes write to one drive."""
 
     def register(self, router: Router) -> None:
         def serve(
@@ -44,6 +49,8 @@ class DriveService:
         register_framed_bulk(router)
         router.register_bulk(calls.WRITE, self._write, _written_bytes)
         router.register_bulk(calls.READ, self._read, lambda request: request.length)
+        router.register_bulk(calls.WRITE_BATCH, self._write_batch, _written_bytes)
+        router.register_bulk(calls.READ_BATCH, self._read_batch, _loaded_bytes)
         serve(calls.PING, lambda drive, _: drive.ping())
         serve(calls.USAGE, lambda drive, _: drive.usage())
         serve(calls.LINK, lambda drive, request: drive.link(request.links))
@@ -63,14 +70,21 @@ class DriveService:
         raise DriveUnavailable("the drive is not in service on its node", drive=drive_id)
 
     async def _write(self, request: calls.Shards, payload: memoryview) -> _WithPayload[None]:
-        if _written_bytes(request) != len(payload):
-            raise CorruptRecord("the payload length does not match the shard lengths")
-        shards, end = [], 0
-        for header in request.headers:
-            start, end = end, end + header.payload_bytes
-            shards.append(NewShard(header, payload[start:end], request.are_fresh))
-        await self._drive(request.drive).write(shards)
+        await self._drive(request.drive).write(_shards(request, payload))
         return None, ()
+
+    async def _write_batch(self, request: calls.Shards, payload: memoryview) -> _WithPayload[None]:
+        drive = self._drive(request.drive)
+        await gather(self._batches.write(drive, shard) for shard in _shards(request, payload))
+        return None, ()
+
+    async def _read_batch(
+        self, request: calls.OfBatch, _payload: memoryview
+    ) -> _WithPayload[calls.BatchResults]:
+        drive = self._drive(request.drive)
+        found = await drive.read_batch(request.requests, request.depth) if request.requests else ()
+        results = [(one.header, one.is_missing) for one in found]
+        return results, [one.payload for one in found if one.payload]
 
     async def _read(self, request: calls.OfRange, _payload: memoryview) -> _WithPayload[None]:
         drive, shard_id = self._drive(request.drive), request.shard_id
@@ -78,6 +92,20 @@ class DriveService:
         if data is None:
             data = await drive.read(shard_id, start=request.start, length=request.length)
         return None, (data,)
+
+
+def _shards(request: calls.Shards, payload: memoryview) -> list[NewShard]:
+    if _written_bytes(request) != len(payload):
+        raise CorruptRecord("the payload length does not match the shard lengths")
+    shards, end = [], 0
+    for header in request.headers:
+        start, end = end, end + header.payload_bytes
+        shards.append(NewShard(header, payload[start:end], request.are_fresh))
+    return shards
+
+
+def _loaded_bytes(request: calls.OfBatch) -> int:
+    return sum(one.payload_bytes for one in request.requests) * (request.depth is Depth.PAYLOAD)
 
 
 def _written_bytes(request: calls.Shards) -> int:

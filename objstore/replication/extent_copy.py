@@ -13,7 +13,7 @@ from objstore.replication.upload import CopySource, Upload
 __all__ = ["copy_extent", "planned_copy"]
 
 
-async def copy_extent(
+async def copy_extent(  # noqa: PLR0913 - its options
     data: DataStore,
     old: Extent,
     data_id: DataId,
@@ -21,6 +21,7 @@ async def copy_extent(
     is_reduced: bool,
     part: int | None = None,
     may_fall_back: bool = True,
+    is_batched: bool = False,
 ) -> Extent:
     """Write the stored bytes of an extent again under a new ID, in constant memory. `part` replaces its part number.
 
@@ -35,6 +36,7 @@ async def copy_extent(
             is_reduced=is_reduced,
             copy_of=await _source(data, old),
             may_fall_back=may_fall_back,
+            is_batched=is_batched,
         )
 
 

@@ -26,6 +26,7 @@ from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.body_reader import BodyReader, PieceReader, Prefetch
 from objstore.replication.coding import encode, in_coding_thread
 from objstore.replication.domains import is_safe
+from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.fallback import Fallbacks
 from objstore.replication.locations import (
     Drives,
@@ -76,12 +77,18 @@ class _Store(Protocol):
 class ExtentWriter:
     """Writes bodies block by block, and removes the shards of failed attempts."""
 
-    def __init__(self, data: _Store, background: Background, times: WriteTimes) -> None:
+    def __init__(
+        self,
+        data: _Store,
+        background: Background,
+        times: WriteTimes,
+        batches: DriveBatches | None = None,
+    ) -> None:
         self._data = data
         self._drives = data.drives
         self._homes = data.locations
         self._background = background
-        self._writer = BlockWriter(data.drives, background, times)
+        self._writer = BlockWriter(data.drives, background, times, batches)
         self.uploads_count = 0
 
     async def write(

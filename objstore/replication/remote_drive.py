@@ -19,7 +19,7 @@ from objstore.rpc.framed_bulk import FramedBulk
 from objstore.rpc.method import BulkMethod
 from objstore.rpc.router import is_unknown_method
 from objstore.storage import Buffer, DriveUsage, NewShard, ShardHeader, ShardId, TrashReport
-from objstore.storage.drive import NamePage, ShardLink
+from objstore.storage.drive import Depth, NamePage, Reading, ShardLink, ShardRequest
 
 __all__ = ["RemoteDrive"]
 
@@ -57,6 +57,25 @@ class RemoteDrive:
         request = calls.Shards(self.drive_id, headers, all(shard.is_fresh for shard in shards))
         payload = [shard.payload for shard in shards]
         await self._call(calls.WRITE, request, payload, size_bytes=sum(map(len, payload)))
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:
+        await self.read_batch(
+            (), Depth.NAME
+        )  # An older node refuses this, before any data is sent.
+        request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
+        await self._call(calls.WRITE_BATCH, request, [shard.payload for shard in shards])
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> list[Reading]:
+        request = calls.OfBatch(self.drive_id, tuple(requests), depth)
+        results, payload = await self._call(calls.READ_BATCH, request)
+        readings, end = [], 0
+        for header, is_missing in results:
+            start = end
+            end += header.payload_bytes if header and depth is Depth.PAYLOAD else 0
+            readings.append(Reading(header, payload[start:end], is_missing))
+        if (len(readings), end) != (len(requests), len(payload)):
+            raise DriveUnavailable("a batch read returned the wrong length", drive=self.drive_id)
+        return readings
 
     async def link(self, links: Sequence[ShardLink]) -> None:
         await self._call(calls.LINK, calls.Links(self.drive_id, tuple(links)))

@@ -14,6 +14,8 @@ shards and the data of k sources, or of the one shard that moves. If anything is
 A drive rebuild changes no records: each shard is written to its recorded drive only, even if that is a handoff drive. It reads
 the sources of a block once for all drives that are being rebuilt. Like an upload, it does not read them back.
 
+The reads and writes of concurrent repairs reach each drive in batches (`drive_batches`).
+
 When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine. Each name of shared data is
 repaired separately, and the drive joins them in one file again (`objstore.storage.origins`).
 """
@@ -40,8 +42,9 @@ from objstore.model.errors import (
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.block_reader import absent_shard_error
-from objstore.replication.coding import in_coding_thread, rebuild
+from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.domains import count_by_node, count_by_zone, is_safe, node_of
+from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.hedged_read import Sources, read_enough
 from objstore.replication.locations import (
     Drives,
@@ -52,7 +55,7 @@ from objstore.replication.locations import (
     shard_ids,
 )
 from objstore.storage import BUFFERS, Buffer, Drive, NewShard, ShardHeader
-from objstore.storage.drive import is_slow
+from objstore.storage.drive import ShardRequest, is_slow
 from objstore.storage.format import CHUNK_BYTES
 from objstore.tasks import gather
 
@@ -67,12 +70,13 @@ _SLOW_S: Final = 10.0
 class BlockRepair:
     """The state of one attempt to repair a block."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         extent: Extent,
         block: int,
         *,
         drives: Drives,
+        batches: DriveBatches,
         homes: ShardLocations,
         lost_drives: tuple[DriveId, ...],
         distance: Callable[[DriveId], int] | None = None,
@@ -81,6 +85,7 @@ class BlockRepair:
         self._extent = extent
         self._block = block
         self._drives = drives
+        self._batches = batches
         self._lost_drives = lost_drives
         self._expected: frozenset[DriveId] = frozenset()
         """During a drive rebuild, the drives that are being rebuilt. No other drive is written. Otherwise empty."""
@@ -89,6 +94,8 @@ class BlockRepair:
         self._homes = tuple(homes.homes(self._name, extent.ring_version, width))
         self._places = located(homes, extent, block)
         self._ids = shard_ids(extent, block)
+        block_bytes = min(extent.block_size, extent.size - block * extent.block_size)
+        self._payload_bytes = shard_bytes(extent.scheme, block_bytes)
         self._nodes, self._tolerance = homes.nodes, homes.tolerance
         self._zones = homes.zones
         self._leaving = homes.leaving
@@ -106,11 +113,11 @@ class BlockRepair:
         good = {shard: one for shard, one in enumerate(states) if isinstance(one, ShardHeader)}
         wanted = [shard for shard, state in enumerate(states) if self._needs_write(shard, state)]
         if good.keys() >= set(wanted):
-            await self._copy(wanted, good)
+            await self._copy(dict(zip(wanted, await gather(map(self._load, wanted)), strict=True)))
         elif len(good) < self._extent.scheme.k:
             await self._write(wanted, good, *await self._salvage(states))
         else:
-            await self._write(wanted, good, *await self._fetch_block(list(good), good))
+            await self._write(wanted, good, *await self._fetch_block(list(good)))
         for shard, state in enumerate(states):
             if self._places[shard] in expected and isinstance(state, Unavailable):
                 raise state
@@ -123,9 +130,19 @@ class BlockRepair:
             for shard, place in enumerate(self._places)
             if (place in self._expected if self._expected else place != self._home(shard))
         ]
-        headers = await gather(self._examine(shard, is_header_enough=True) for shard in due)
-        states = dict(zip(due, headers, strict=True))
-        if self._expected and any(isinstance(one, Unavailable) for one in headers):
+        loaded: dict[int, NewShard] = {}
+
+        async def examine(shard: int) -> ShardHeader | ObjstoreError:
+            try:
+                if self._expected or not self._can_go_home(shard):
+                    return await self._batches.stat(*self._request(shard))
+                loaded[shard] = await self._load(shard)
+                return loaded[shard].header
+            except (Corrupt, Unavailable) as error:
+                return error
+
+        states = dict(zip(due, await gather(map(examine, due)), strict=True))
+        if self._expected and any(isinstance(one, Unavailable) for one in states.values()):
             raise DriveUnavailable("a drive cannot be checked")
         good = {shard: one for shard, one in states.items() if isinstance(one, ShardHeader)}
         wanted = [
@@ -134,26 +151,24 @@ class BlockRepair:
             if self._needs_write(shard, state)
             and not (isinstance(state, ShardMissing) and await self._link(shard))
         ]
-        if good.keys() >= set(wanted):
-            await self._copy(wanted, good)
+        if loaded.keys() >= set(wanted):
+            await self._copy({shard: loaded[shard] for shard in wanted})
         else:
+            loaded.clear()
             sources = [s for s in range(len(self._places)) if s in good or s not in states]
-            await self._write(wanted, good, *await self._fetch_block(sources, good))
+            await self._write(wanted, good, *await self._fetch_block(sources))
 
-    async def _copy(self, wanted: list[int], good: dict[int, ShardHeader]) -> None:
+    async def _copy(self, shards: dict[int, NewShard]) -> None:
         """Copy intact shards to their primary drives."""
-        fetched = await gather(self._fetch(shard, good[shard]) for shard in wanted)
-        payloads = dict(zip(wanted, fetched, strict=True))
-        for shard in self._in_safe_order(wanted, good):
-            new = NewShard(good[shard], payloads[shard])
-            await self._place(shard, new, self._candidates(shard, is_good=True))
+        for shard in self._in_safe_order(list(shards), shards):
+            await self._place(shard, shards[shard], self._candidates(shard, is_good=True))
 
     async def _link(self, shard: int) -> bool:
         """Rebuild a shard of a linked copy by linking it to its origin, if the drive has that file. Return whether it did."""
         place, shard_id = self._places[shard], self._ids[shard]
         if place is not None and place in self._expected and shard_id.origin != shard_id:
             with suppress(KeyError, ObjstoreError):
-                await self._drives[place].link([(shard_id.origin, shard_id)])
+                await self._batches.link(self._drives[place], (shard_id.origin, shard_id))
                 return True
         return False
 
@@ -165,53 +180,54 @@ class BlockRepair:
 
         return sorted(sorted(shards), key=rank)
 
-    async def _examine(
-        self, shard: int, *, is_header_enough: bool = False
-    ) -> ShardHeader | ObjstoreError:
-        drive_id = self._places[shard]
-        drive = None if drive_id is None else self._drives.get(drive_id)
-        if drive is None:
-            return absent_shard_error(drive_id, shard)
+    def _request(self, shard: int) -> tuple[Drive, ShardRequest]:
+        place = self._places[shard]
+        if place is None or (drive := self._drives.get(place)) is None:
+            raise absent_shard_error(place, shard)
+        return drive, ShardRequest(self._ids[shard], self._payload_bytes)
+
+    async def _examine(self, shard: int) -> ShardHeader | ObjstoreError:
         try:
-            return await (drive.stat if is_header_enough else drive.verify)(self._ids[shard])
+            return await self._batches.verify(*self._request(shard))
         except (Corrupt, Unavailable) as error:
             return error
 
+    async def _load(self, shard: int) -> NewShard:
+        return NewShard(*await self._batches.load(*self._request(shard)))
+
+    def _can_go_home(self, shard: int) -> bool:
+        home = self._home(shard)
+        return (
+            self._places[shard] != home and home in self._drives and home not in self._lost_drives
+        )
+
     def _needs_write(self, shard: int, state: ShardHeader | ObjstoreError) -> bool:
         """Return whether a shard is missing, damaged, on a lost drive, or on a handoff drive while its primary is available."""
-        place, home = self._places[shard], self._home(shard)
+        place = self._places[shard]
         if self._expected:
             return place in self._expected and isinstance(state, Corrupt)
         if isinstance(state, ShardHeader):
-            return place != home and home in self._drives and home not in self._lost_drives
+            return self._can_go_home(shard)
         if isinstance(state, UnknownFormat):
             return False
         return isinstance(state, Corrupt) or place in self._lost_drives
 
-    async def _fetch_block(
-        self, shards: list[int], good: dict[int, ShardHeader]
-    ) -> tuple[ShardHeader, dict[int, Buffer]]:
+    async def _fetch_block(self, shards: list[int]) -> tuple[ShardHeader, dict[int, Buffer]]:
         """Return a shard header, and the payloads of the k nearest readable shards among `shards`."""
         order, k = self._nearest(shards), self._extent.scheme.k
-        for shard in order:
-            header = good.get(shard) or await self._examine(shard, is_header_enough=True)
-            if isinstance(header, ShardHeader):
-                break
-        else:
-            raise UnreadableData("too few shards are intact")
 
-        async def fetch(shard: int, header: ShardHeader = header) -> Buffer | ObjstoreError:
+        async def fetch(shard: int) -> NewShard | ObjstoreError:
             try:
-                return await self._fetch(shard, header)
+                return await self._load(shard)
             except (Corrupt, Unavailable) as error:
                 return error
 
-        found: dict[int, Buffer] = {}
+        found: dict[int, NewShard] = {}
         sources = Sources(order[:k], order, range(len(self._places)), k)
         errors = await read_enough(fetch, found, sources, times=None, slow_s=_SLOW_S)
         if len(found) < k:
             raise self._too_few(len(found), [one for one in errors if isinstance(one, Unavailable)])
-        return header, found
+        return found[min(found)].header, {shard: one.payload for shard, one in found.items()}
 
     async def _write(
         self,
@@ -310,12 +326,6 @@ class BlockRepair:
             return offline[0]
         return UnreadableData("too few intact shards are left", shards=count, shards_needed=needed)
 
-    async def _fetch(self, shard: int, header: ShardHeader) -> Buffer:
-        place = self._places[shard]
-        if place is None or (drive := self._drives.get(place)) is None:
-            raise absent_shard_error(place, shard)
-        return await drive.read(self._ids[shard], start=0, length=header.payload_bytes)
-
     def _recode(
         self, header: ShardHeader, payloads: dict[int, Buffer], wanted: list[int]
     ) -> dict[int, Buffer]:
@@ -341,9 +351,11 @@ class BlockRepair:
             if drive is None:
                 continue
             try:
-                await drive.write([new])
+                await self._batches.write(drive, new)
                 if not self._expected:
-                    await drive.verify(self._ids[shard])
+                    await self._batches.verify(
+                        drive, ShardRequest(self._ids[shard], len(new.payload))
+                    )
             except (Corrupt, Unavailable):
                 continue
             self._places[shard] = drive_id

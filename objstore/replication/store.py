@@ -39,6 +39,7 @@ from objstore.replication.coding import (
     require_code,
     shard_bytes,
 )
+from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.extent_writer import ExtentWriter, lives_of, replaced_shards
 from objstore.replication.fallback import Fallbacks, attempt_id
 from objstore.replication.hedged_read import ReadTimes
@@ -123,8 +124,13 @@ class DataStore:
         """Bodies up to this size get the small or the medium scheme."""
         self._downloads_count = 0
         self._background = Background()
+        self._batches = DriveBatches()
         self.fallbacks = Fallbacks(drives, homes)
-        self._writer = ExtentWriter(self, self._background, times or WriteTimes())
+        times = times or WriteTimes()
+        self._writer = ExtentWriter(self, self._background, times)
+        patient = msgspec.structs.replace(times, grace_s=max(times.grace_s, times.slow_s))
+        self._batch_writer = ExtentWriter(self, self._background, patient, self._batches)
+        """The shards of a block are in different batches, so they end further apart than those of an upload."""
 
     async def __aenter__(self) -> Self:
         # Load ISA-L now, before an upgrade can replace its files.
@@ -216,11 +222,13 @@ class DataStore:
         copy_of: CopySource | None = None,
         may_fall_back: bool = True,
         prefetch: Prefetch | None = None,
+        is_batched: bool = False,
     ) -> Extent:
         """Store a body durably and return its extent. If too few nodes are available, it gets a fallback scheme and a mark.
 
         Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. After an error or a cancellation, the
         shards that were already written are removed. Writes with `copy_of` share their files with other copies of that data.
+        Writes with `is_batched` share their syncs with those of repairs.
         """
         size = source.size
         if size is None:
@@ -231,7 +239,8 @@ class DataStore:
             self.blank(attempt_id(data_id, n), part, one, source.size, copy_of)
             for n, one in enumerate(usable)
         ]
-        extent = await self._writer.write(blanks, source, copy_of, prefetch)
+        writer = self._batch_writer if is_batched else self._writer
+        extent = await writer.write(blanks, source, copy_of, prefetch)
         if extent.scheme == schemes[0]:
             return self.marked(extent) if extent.misplaced else extent
         if not (self._homes.schemes.falls_back or (self._has_marks and await self._has_marks())):
@@ -395,6 +404,7 @@ class DataStore:
             extent,
             block,
             drives=self._drives,
+            batches=self._batches,
             homes=self._homes,
             lost_drives=tuple(lost_drives),
             distance=None if self._ways is None else self._ways.distance,

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
 
 from objstore import machine
 from objstore.storage.format import Buffer, ShardHeader, ShardId
 from objstore.storage.new_files import NO_DIRECT_IO
-from objstore.storage.open_shards import read_once, verify_all
+from objstore.storage.open_shards import read_once, read_whole, verify_all
 
 __all__ = ["DirectReads"]
+
+T = TypeVar("T")
 
 
 class DirectReads:
@@ -42,13 +46,20 @@ class DirectReads:
 
         Direct I/O also keeps a scrub from evicting frequently read data from the cache.
         """
+        return self._directly(fd, partial(verify_all, fd, shard_id))
+
+    def load(self, fd: int, shard_id: ShardId, file_bytes: int) -> tuple[ShardHeader, Buffer]:
+        """Return the header and the verified payload of a shard file of this size."""
+        return self._directly(fd, partial(read_whole, fd, shard_id, file_bytes))
+
+    def _directly(self, fd: int, read: Callable[[], T]) -> T:
         if self._flag is not None:
             try:
                 machine.set_direct(fd, is_direct=True)
-                return verify_all(fd, shard_id)
+                return read()
             except OSError as error:
                 if error.errno not in NO_DIRECT_IO:
                     raise
                 self._flag = None
                 machine.set_direct(fd, is_direct=False)
-        return verify_all(fd, shard_id)
+        return read()

@@ -16,7 +16,8 @@ Cancelling a call stops the wait but not the work: a cancelled write may or may 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeAlias
+from enum import IntEnum
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
@@ -26,11 +27,14 @@ from objstore.model.names import DriveId
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
 __all__ = [
+    "Depth",
     "Drive",
     "DriveIdentity",
     "DriveUsage",
     "NamePage",
+    "Reading",
     "ShardLink",
+    "ShardRequest",
     "TrashReport",
     "is_slow",
 ]
@@ -105,6 +109,32 @@ class NamePage(msgspec.Struct, frozen=True, array_like=True):
     """Continues the listing; empty on the last page."""
 
 
+class Depth(IntEnum):
+    """What a batch does with each shard that it reads."""
+
+    NAME = 0
+    """Verify the header, and make the name durable."""
+    VERIFY = 1
+    """Verify all checksums."""
+    PAYLOAD = 2
+    """Verify all checksums, and return the payload."""
+
+
+class ShardRequest(NamedTuple):
+    """A shard to read in a batch, with the size that its extent implies."""
+
+    shard_id: ShardId
+    payload_bytes: int
+
+
+class Reading(NamedTuple):
+    """What a batch has found for one shard. Without a header, the shard is missing or needs a call of its own."""
+
+    header: ShardHeader | None = None
+    payload: Buffer = b""
+    is_missing: bool = False
+
+
 def is_slow(drive: Drive | None) -> bool:
     """Return whether requests should do without a drive if they can. Only a drive that is judged has the attribute."""
     return getattr(drive, "is_slow", False)
@@ -129,6 +159,20 @@ class Drive(Protocol):
         Writing an identical shard again succeeds, and an existing corrupt shard with the same ID is quarantined and replaced.
         Raises `CorruptShard` if an intact but different shard has that ID. Raises `StorageFull`, before storing anything, if the
         batch does not fit. After an error, any shard of the batch may or may not exist.
+        """
+        ...
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:
+        """Like `write`, but the shards share their syncs, and an error leaves the complete ones in place.
+
+        Raises `Unsupported` if the drive has no quicker way than concurrent calls of `write`.
+        """
+        ...
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> Sequence[Reading]:
+        """Read shards in the order of the disk, and return one result for each request. The trash is not searched.
+
+        Damage is not reported here, but by the call for that shard alone.
         """
         ...
 

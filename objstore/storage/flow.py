@@ -51,7 +51,7 @@ class Flow:
         return cost
 
     def postpone(self, now_s: float) -> None:
-        """Record that all operations are still queued, behind others that make progress."""
+        """Record progress within a batch, or of the operations behind which all are queued. Any thread may call this."""
         self._since = now_s
 
     def stalled_s(self, now_s: float) -> float:

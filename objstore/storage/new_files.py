@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
-from objstore.machine.filesystems import is_zfs
+from objstore import machine
+from objstore.machine.filesystems import is_copy_on_write, is_zfs, syncs_as_a_whole
 from objstore.model.limits import KIB
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
@@ -27,6 +28,8 @@ _BUFFERED_BYTES_MAX: Final = 256 * KIB
 
 Direct I/O would need a second request for that page, which costs a seek on a hard disk and as much CPU time as the copy.
 """
+_WHOLE_SYNC_FILES_MIN: Final = 8
+"""Fewer files are synced one by one, because a sync of the filesystem also writes back its scattered metadata."""
 
 
 class NewFiles:
@@ -81,6 +84,48 @@ class NewFiles:
             if temporary is not None:
                 with suppress(FileNotFoundError):  # It was renamed.
                     self._system.unlink(temporary)
+
+    @property
+    def takes_batches(self) -> bool:
+        """Whether `stage` works, and pays. A copy-on-write filesystem would commit its log for each file that is synced."""
+        return self._uses_unnamed_files and (self._syncs_as_a_whole or not self._is_copy_on_write)
+
+    @cached_property
+    def _syncs_as_a_whole(self) -> bool:
+        return syncs_as_a_whole(self._root)
+
+    @cached_property
+    def _is_copy_on_write(self) -> bool:
+        return is_copy_on_write(self._root)
+
+    def stage(self, files: ExitStack, parent: Path, prefix: bytes, payload: Buffer) -> int:
+        """Write an unnamed file of a batch, and start to send it to the device. `files` closes the returned descriptor.
+
+        The file goes through the page cache, so that it reaches the device in one piece, right after the previous one.
+        """
+        fd = self._system.open_unnamed(parent)
+        files.callback(self._system.close, fd)
+        self._system.allocate(fd, len(prefix) + len(payload))
+        self._system.write(fd, (prefix, payload))
+        self._system.write_out(fd, waits=False)
+        return fd
+
+    def sync_staged(self, staged: Sequence[int], on_progress: Callable[[], None]) -> None:
+        """Make staged files durable with one journal commit, and drop them from the page cache.
+
+        All data is on the device before the first sync. Each further sync then only flushes an empty cache.
+        """
+        for fd in staged:
+            self._system.write_out(fd, waits=True)
+            on_progress()
+        if self._syncs_as_a_whole and len(staged) >= _WHOLE_SYNC_FILES_MIN:
+            self._system.sync_filesystem(staged[0])
+        else:
+            for fd in staged:
+                self._system.sync(fd)
+                on_progress()
+        for fd in staged:
+            machine.forget_pages(fd)
 
     def _open(self, parent: Path, path: Path) -> tuple[Path | None, int]:
         """Create the file that will become `path`. Return its temporary path, if it has one, and its descriptor."""

@@ -7,7 +7,15 @@ from collections.abc import Sequence
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, NamePage, ShardLink, TrashReport
+from objstore.storage.drive import (
+    Depth,
+    DriveUsage,
+    NamePage,
+    Reading,
+    ShardLink,
+    ShardRequest,
+    TrashReport,
+)
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
 __all__ = ["OfflineDrive"]
@@ -27,6 +35,12 @@ class OfflineDrive:
         raise self._error()
 
     async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - required by the interface
+        raise self._error()
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002
+        raise self._error()
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> list[Reading]:  # noqa: ARG002
         raise self._error()
 
     async def link(self, links: Sequence[ShardLink]) -> None:  # noqa: ARG002

@@ -40,6 +40,7 @@ __all__ = [
     "OpenShards",
     "read_once",
     "read_prefix",
+    "read_whole",
     "verify_all",
     "verify_file",
 ]
@@ -71,6 +72,17 @@ def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
     has_end = 0 < len(data) < size
     check_identity(prefix, shard_id, first + len(data) if has_end else os.fstat(fd).st_size)
     return _verified(prefix, data[begin - first : end - first], start, stop)
+
+
+def read_whole(fd: int, shard_id: ShardId, file_bytes: int) -> tuple[ShardHeader, memoryview]:
+    """Read and verify a shard file of the expected size in one request. Works with direct I/O."""
+    data = _read_aligned(fd, file_bytes + 1, 0)
+    prefix = decode_prefix(data)
+    if len(data) != file_bytes:
+        raise CorruptShard("shard file does not have the expected length", shard=shard_id.name)
+    check_identity(prefix, shard_id, file_bytes)
+    check_chunks(prefix, first_chunk=0, data=data[PREFIX_BYTES:])
+    return prefix.header.named(shard_id), data[PREFIX_BYTES:].toreadonly()
 
 
 def _read_aligned(fd: int, size: int, offset: int) -> memoryview:

@@ -30,7 +30,16 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.sqlite.overlay import is_overlaid
-from objstore.storage.drive import DriveIdentity, DriveUsage, NamePage, ShardLink, TrashReport
+from objstore.storage.drive import (
+    Depth,
+    DriveIdentity,
+    DriveUsage,
+    NamePage,
+    Reading,
+    ShardLink,
+    ShardRequest,
+    TrashReport,
+)
 from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
@@ -253,6 +262,24 @@ class PosixDrive:
         work = partial(self._write, shards, self._suspensions_count)
         with tracing.span("disk write", drive=self.drive_id):
             await self._run_tracked(self.writes, work, sum(len(shard.payload) for shard in shards))
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:
+        work = partial(self._shards.write_batch, shards)
+        await self._run_batch(self.writes, work, sum(len(shard.payload) for shard in shards))
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> list[Reading]:
+        work = partial(self._shards.read_batch, requests, depth)
+        if depth is Depth.PAYLOAD:
+            return await self._run_batch(self.reads, work, sum(r.payload_bytes for r in requests))
+        return await self._run_batch(self._others, work, 0)
+
+    def _run_batch(
+        self, flow: Flow, work: Callable[[Callable[[], None]], T], size_bytes: int
+    ) -> asyncio.Future[T]:
+        """A batch reports each file as progress, so that only a single step can count as a stall."""
+        return self._run_tracked(
+            flow, partial(work, lambda: flow.postpone(monotonic())), size_bytes
+        )
 
     async def link(self, links: Sequence[ShardLink]) -> None:
         with tracing.span("disk write", drive=self.drive_id):

@@ -5,6 +5,7 @@ directory. On an error, it removes the names that it created.
 
 The shard of an upload is written under its final name. A crash can leave it partial, but then no record refers to it. Any other
 shard is written as an unnamed file and linked when it is complete, or shares an intact file of the same origin (`origins`).
+The unnamed files of a batch share their syncs.
 
 After a failed sync, all further operations fail until the drive is opened again, unless a file's sync only ran out of space. The
 kernel may have dropped the dirty pages and report success for the next sync, so nothing written since the last good sync can be
@@ -22,7 +23,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -41,13 +42,15 @@ from objstore.model.errors import (
     ObjstoreError,
     ShardMissing,
     StorageFull,
+    Unsupported,
 )
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.system_entries import is_system_entry
+from objstore.storage.batch_reads import read_batch
 from objstore.storage.direct_reads import DirectReads
-from objstore.storage.drive import DriveUsage, NamePage, ShardLink
+from objstore.storage.drive import Depth, DriveUsage, NamePage, Reading, ShardLink, ShardRequest
 from objstore.storage.format import (
     PREFIX_BYTES,
     Buffer,
@@ -67,12 +70,12 @@ from objstore.storage.layout import (
     complete_drive,
 )
 from objstore.storage.listings import Listings
+from objstore.storage.naming import Naming
 from objstore.storage.new_files import NO_DIRECT_IO, NewFiles
 from objstore.storage.open_shards import (
     GENERATION_MAX,
     OpenShard,
     OpenShards,
-    read_once,
     read_prefix,
 )
 from objstore.storage.publish import sync_directory
@@ -121,6 +124,17 @@ class ShardDirectory:
         self._open_shards = OpenShards(cache_size)
         self.trash = Trash(directory, system, self._close_purged)
         self._origins = self.trash.origins
+        self._naming = Naming(
+            drive_id=drive_id,
+            quarantine=directory / QUARANTINE_NAME,
+            system=system,
+            new_files=self._new_files,
+            origins=self._origins,
+            direct=self._direct,
+            open_shards=self._open_shards,
+            sync=self._sync,
+            sync_directory=self._sync_directory,
+        )
         self._listings = Listings()
         self._identity_valid_until_s = 0.0
         self._space = SpaceGuard(directory, drive_id, reserve_bytes, self.trash)
@@ -169,11 +183,18 @@ class ShardDirectory:
         return msgspec.structs.replace(usage, errors_count=self._errors_count)
 
     def write(self, shards: Sequence[NewShard]) -> None:
+        self._write_with_room(shards, partial(self._write, shards))
+
+    def write_batch(self, shards: Sequence[NewShard], on_progress: Callable[[], None]) -> None:
+        if not self._new_files.takes_batches:
+            raise Unsupported("the filesystem cannot share the syncs of a batch")
+        self._write_with_room(shards, partial(self._write_batch, shards, on_progress))
+
+    def _write_with_room(self, shards: Sequence[NewShard], write: Callable[[], None]) -> None:
         if new := [one for one in shards if not self._origins.siblings(one.header.shard_id)]:
             self._check_space(sum(len(shard.payload) + PREFIX_BYTES for shard in new))
         else:
             self.check_in_service()
-        write = partial(self._write, shards)
         try:
             self._space.run(write, sum(len(shard.payload) for shard in shards))
         except FileNotFoundError:
@@ -207,8 +228,8 @@ class ShardDirectory:
         try:
             for shard in shards:
                 parent = self._directory(shard.header.shard_id)
-                path = self._publish(shard, parent)
-                if path is not None:
+                path = parent / shard.header.shard_id.name
+                if self._naming.publish(shard, path):
                     linked.append(path)
                     changed[parent] = None
             for parent in changed:
@@ -216,10 +237,50 @@ class ShardDirectory:
         except (OSError, ObjstoreError) as error:
             self._unlink_all(linked)
             if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
-                if error.errno in FAILURES:
-                    self._write_error = f"drive cannot be written: {error.strerror}"
-                raise self._translated(error) from error
+                raise self._write_failed(error) from error
             raise
+
+    def _write_batch(self, shards: Sequence[NewShard], on_progress: Callable[[], None]) -> None:
+        """Write unnamed files, sync them together, link them, and sync their directories. Raises like `_write`.
+
+        Only the first shard of each origin gets a file, and none if the drive has one for it to share.
+        """
+        staged: dict[ShardId, int] = {}
+        try:
+            with ExitStack() as files:
+                for shard in shards:
+                    shard_id = shard.header.shard_id
+                    if shard_id.origin not in staged and not self._origins.siblings(shard_id):
+                        staged[shard_id.origin] = self._new_files.stage(
+                            files, self._directory(shard_id), encode_prefix(shard), shard.payload
+                        )
+                    on_progress()
+                try:
+                    self._new_files.sync_staged(list(staged.values()), on_progress)
+                except OSError as error:
+                    self._fail_sync(error)
+                for shard in shards:
+                    shard_id = shard.header.shard_id
+                    synced = staged.pop(shard_id.origin, None)
+                    self._naming.publish(shard, self._path(shard_id), synced)
+                    on_progress()
+            self._sync_names([shard.header.shard_id for shard in shards], on_progress)
+        except FileNotFoundError:
+            raise
+        except OSError as error:
+            if error.errno in (*NO_LINKS, errno.EISDIR):  # A single write finds another way.
+                raise Unsupported("the filesystem lacks unnamed files") from error
+            raise self._write_failed(error) from error
+
+    def _sync_names(self, shard_ids: Sequence[ShardId], on_progress: Callable[[], None]) -> None:
+        for parent in sorted({*map(self._directory, shard_ids)}):
+            self._sync_directory(parent)
+            on_progress()
+
+    def _write_failed(self, error: OSError) -> ObjstoreError:
+        if error.errno in FAILURES:
+            self._write_error = f"drive cannot be written: {error.strerror}"
+        return self._translated(error)
 
     def link(self, links: Sequence[ShardLink]) -> None:
         """Durably hard-link existing shards under new IDs. Raises `ShardMissing` if a source is gone or accepts no more links.
@@ -330,6 +391,20 @@ class ShardDirectory:
         finally:
             os.close(fd)
 
+    def read_batch(
+        self, requests: Sequence[ShardRequest], depth: Depth, on_progress: Callable[[], None]
+    ) -> list[Reading]:
+        def open_shard(shard_id: ShardId) -> int:
+            on_progress()
+            return self._open(shard_id, with_trash=False)
+
+        readings = read_batch(requests, depth, open_shard, self._direct)
+        if depth is Depth.NAME:
+            with suppress(FileNotFoundError):
+                self._sync_names([r.header.shard_id for r in readings if r.header], on_progress)
+        self.check_in_service()
+        return readings
+
     def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool, now: Instant) -> int:
         self.check_in_service()
         count = 0
@@ -401,84 +476,16 @@ class ShardDirectory:
         except OSError as error:
             raise self._translated(error) from error
 
-    def _publish(self, shard: NewShard, parent: Path) -> Path | None:
-        """Give a shard its name, as a link to an identical file or else as a new file, and return its path.
-
-        Return None if an identical shard already had that name.
-        """
-        prefix, shard_id = encode_prefix(shard), shard.header.shard_id
-        path = parent / shard_id.name
-        if shard.is_fresh and shard_id.origin is shard_id:
-            with suppress(FileExistsError):
-                self._new_files.create(path, prefix, shard.payload)
-                return path
-        with self._origins.exclusive(shard_id):
-            for source in self._origins.siblings(shard_id):
-                with suppress(
-                    OSError, Corrupt
-                ):  # It is damaged, was removed, or has too many links.
-                    self._require_content(source, shard_id, prefix)
-                    is_new = self._name(partial(self._system.link, source), shard, path)
-                    break
-            else:
-                name = partial(self._name, shard=shard, path=path)
-                source, is_new = None, self._new_files.publish(path, prefix, shard.payload, name)
-            self._origins.remember(shard_id, source)
-        return path if is_new else None
-
-    def _require_content(self, path: Path, shard_id: ShardId, prefix: bytes) -> None:
-        """Raise `Corrupt` unless a file is intact and has this header and these checksums."""
-        with path.open("rb", buffering=0) as file:
-            if file.read(PREFIX_BYTES) != prefix:
-                raise CorruptShard("a shard differs from another of its origin", shard=path.name)
-            self._direct.verify(file.fileno(), shard_id)
-            self._sync(file.fileno())  # Its upload may have been interrupted before the sync.
-
-    def _name(self, link: Callable[[Path], None], shard: NewShard, path: Path) -> bool:
-        """Link a shard file under its final name. Return False if an identical shard already has that name.
-
-        If a corrupt file has that name, it is moved to the quarantine directory and replaced.
-        """
-        try:
-            link(path)
-        except FileExistsError:
-            if self._has_identical(shard):
-                return False
-            self._system.rename(path, self._root / QUARANTINE_NAME / path.name)
-            self._open_shards.drop((shard.header.shard_id,))
-            link(path)
-        return True
-
-    def _has_identical(self, shard: NewShard) -> bool:
-        """Return True if the stored shard with the same ID has the same payload, and False if the stored shard is corrupt.
-
-        Raises `CorruptShard` if the stored shard is intact but has a different payload.
-        """
-        shard_id = shard.header.shard_id
-        with self._path(shard_id).open("rb", buffering=0) as file:
-            try:
-                size = self._direct.verify(file.fileno(), shard_id).payload_bytes
-                held = read_once(file.fileno(), shard_id, 0, size)
-            except (OSError, CorruptShard):
-                return False
-            self._sync(file.fileno())
-        if held != memoryview(shard.payload):
-            raise CorruptShard(
-                "a different shard with this name already exists",
-                drive=self._drive_id,
-                shard=shard_id.name,
-            )
-        # The earlier write may have been interrupted before its syncs.
-        self._sync_directory(self._directory(shard_id))
-        return True
-
     def _sync(self, fd: int) -> None:
         try:
             self._system.sync(fd)
         except OSError as error:
-            if error.errno in NO_ROOM:
-                raise
-            self._retire(error)
+            self._fail_sync(error)
+
+    def _fail_sync(self, error: OSError) -> None:
+        if error.errno in NO_ROOM:
+            raise error
+        self._retire(error)
 
     def _sync_directory(self, directory: Path) -> None:
         try:

@@ -85,6 +85,12 @@ class System:
     def sync(self, fd: int) -> None:
         machine.sync_file(fd)
 
+    def write_out(self, fd: int, *, waits: bool) -> None:
+        machine.write_out(fd, waits=waits)
+
+    def sync_filesystem(self, fd: int) -> None:
+        machine.sync_filesystem(fd)
+
     def link_unnamed(self, fd: int, path: Path) -> None:
         """Link an unnamed file into a directory. Raises `FileExistsError` instead of replacing a file."""
         # CPython calls linkat() with AT_SYMLINK_FOLLOW only if a dir_fd is given. Both paths are absolute, so the descriptor

@@ -71,6 +71,7 @@ TOLERANCE = {
     "is_reached": False,
     "notes": ["n"],
 }
+SHARD_HEADER = [[bytes(16), 0, 1, 2], [1, 2], 5, 5, bytes(8)]
 HEAL_REFERENCE = [[b"data", 1, 5, 4, [1, 2], 1, []], b"bucket", b"key", "null", None]
 HEAL_BATCH = [[3, {"slot": "d"}, {"slot": 9}], [[7, HEAL_REFERENCE]], 8]
 HEAL_PROGRESS = {
@@ -160,6 +161,12 @@ ADDED = {
         [pack(["d", [[[bytes(16), 0, 1, 2], [bytes(36), 3, 1, 2]]]])],
         [b""],
     ),
+    "drive.read-batch": (
+        BulkMethod,
+        [pack(["d", [[SHARD_HEADER[0], 5]], 2])],
+        [pack([[SHARD_HEADER, False], [None, True]])],
+    ),
+    "drive.write-batch": (BulkMethod, [pack(["d", [SHARD_HEADER], False])], [b""]),
     "drive.list-page": (BulkMethod, [pack(["d", 7, b"c"])], [pack([["name"], b"c"])]),
     "link.echo": (BulkMethod, [b""], [b""]),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),

@@ -212,6 +212,7 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
         paths[1].unlink()
         with monkeypatch.context() as patch:
             patch.setattr(PosixDrive, "write", full)
+            patch.setattr(PosixDrive, "write_batch", full)
             assert counts(await client.run()) == ("incomplete", 1, 0, 0)
             assert (await client.call("GET", "activity"))["jobs"][0]["left"] == 1
             assert counts(await client.run()) == ("incomplete", 0, 0, 0)

@@ -15,10 +15,10 @@ from typing import TypeAlias
 import anyio
 import msgspec
 
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, Unsupported
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, NamePage, TrashReport
+from objstore.storage.drive import Depth, DriveUsage, NamePage, Reading, ShardRequest, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from tests.kit.fakes.memory_drive import MemoryDrive
 
@@ -100,6 +100,14 @@ class FaultyDrive:
         if isinstance(effect, FlipBit):
             for shard in shards:
                 self._inner.flip(shard.header.shard_id, effect.offset, effect.mask)
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:
+        """See `Drive.write_batch`. Each shard needs a call of its own."""
+        raise Unsupported("no batches")
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> list[Reading]:
+        """See `Drive.read_batch`. Each shard needs a call of its own."""
+        return [Reading()] * len(requests)
 
     async def link(self, links: Sequence[tuple[ShardId, ShardId]]) -> None:
         """See `Drive.link`."""

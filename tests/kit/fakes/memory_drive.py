@@ -17,10 +17,11 @@ from objstore.model.errors import (
     ShardMissing,
     StorageFull,
     UnknownFormat,
+    Unsupported,
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, NamePage, TrashReport
+from objstore.storage.drive import Depth, DriveUsage, NamePage, Reading, ShardRequest, TrashReport
 from objstore.storage.format import (
     CHUNK_BYTES,
     PREFIX_BYTES,
@@ -87,6 +88,14 @@ class MemoryDrive:
             raise StorageFull("drive has reached its reserve", drive=self._drive_id)
         for shard in shards:
             self._put(shard)
+
+    async def write_batch(self, shards: Sequence[NewShard]) -> None:
+        """See `Drive.write_batch`. Each shard needs a call of its own."""
+        raise Unsupported("no batches")
+
+    async def read_batch(self, requests: Sequence[ShardRequest], depth: Depth) -> list[Reading]:
+        """See `Drive.read_batch`. Each shard needs a call of its own."""
+        return [Reading()] * len(requests)
 
     async def link(self, links: Sequence[tuple[ShardId, ShardId]]) -> None:
         """See `Drive.link`."""

@@ -8,7 +8,7 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.rings import is_balanced
-from objstore.jobs import heal_batch, healing
+from objstore.jobs import healing
 from objstore.jobs.heal_progress import RateMeter
 from objstore.jobs.heal_throttle import HealThrottle, duty_percent
 from objstore.jobs.healing import HealingNodes
@@ -111,7 +111,7 @@ def test_extents_that_lost_two_copies_are_rebuilt_first(play, second):
     play(story)
 
 
-@pytest.mark.parametrize(("size", "at_once"), [(100, heal_batch.EXTENTS_AT_ONCE), (40 * MIB, 12)])
+@pytest.mark.parametrize(("size", "at_once"), [(100, COUNT), (40 * MIB, 12)])
 def test_blocks_are_rebuilt_in_parallel_within_the_memory_limit(play, size, at_once):
     async def story(control):
         node = Node(control, size=size)

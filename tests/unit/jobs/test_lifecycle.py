@@ -145,8 +145,8 @@ class Data:
     async def read(self, _extent, _start, length):
         yield bytes(length)
 
-    async def write(self, data_id, part, source, *, is_reduced, copy_of, may_fall_back):
-        assert (copy_of, may_fall_back) == (None, False)
+    async def write(self, data_id, part, source, *, is_reduced, copy_of, **options):
+        assert (copy_of, options["may_fall_back"]) == (None, False)
         self.writes += 1
         if self.error:
             raise self.error

@@ -14,6 +14,8 @@ from objstore.storage.offline_drive import OfflineDrive
 
 ARGUMENTS = {
     "write": ([],),
+    "write_batch": ([],),
+    "read_batch": ([], 0),
     "link": ([],),
     "stat": (None,),
     "verify": (None,),
