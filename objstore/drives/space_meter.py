@@ -41,6 +41,9 @@ __all__ = ["PHYSICAL", "SPACE", "FileBytes", "Measurement", "Space", "SpaceMeter
 
 _CATALOG_NAMES: Final = (CATALOG_FILE_NAME, f"{CATALOG_FILE_NAME}-wal")
 _STEP_FILES: Final = 1_000
+_STEP_S: Final = 0.2
+_SORTED_MAX: Final = 20_000
+"""How many entries of a folder are sorted together. They take about 5 MB."""
 _DUTY_PERCENT: Final = 2
 _WAIT_S: Final = 1.0
 _SMALL_S: Final = 5.0
@@ -128,7 +131,7 @@ class SpaceMeter(Job):
         self._trash: dict[str, _MeasuredTrash] = {}
         self._measured_s = monotonic()
         self._walk: Iterator[None] | None = None
-        self._step: asyncio.Future[int] | None = None
+        self._step: asyncio.Future[bool] | None = None
         self._started_s = self._busy_s = 0.0
         self._is_small = True
 
@@ -186,17 +189,18 @@ class SpaceMeter(Job):
         """Take a step, or wait for the one in flight. Return whether the walk has ended."""
         if self._step is None or self._step.done():
             self._step = asyncio.get_running_loop().run_in_executor(None, self._take_step)
-        return await asyncio.shield(self._step) < _STEP_FILES
+        return await asyncio.shield(self._step)
 
-    def _take_step(self) -> int:
+    def _take_step(self) -> bool:
         now_s = monotonic()
         if self._walk is None:
             self._walk, self._started_s, self._busy_s = self._measure(), now_s, 0.0
-        count = len([*islice(self._walk, _STEP_FILES)])
+        steps = enumerate(self._walk, 1)
+        has_more = any(count >= _STEP_FILES or monotonic() > now_s + _STEP_S for count, _ in steps)
         self._busy_s += monotonic() - now_s
-        if count < _STEP_FILES:
+        if not has_more:
             self._walk, self._is_small = None, self._busy_s < _SMALL_S
-        return count
+        return not has_more
 
     def _measure(self) -> Iterator[None]:
         found, trash = {}, {}
@@ -242,19 +246,30 @@ def _tree_sizes(path: Path, skipped: Path) -> Iterator[int]:
     with suppress(OSError):
         yield _blocks(path)
         if path != skipped and not path.is_symlink():
-            with os.scandir(path) as entries:
-                for entry in entries:
-                    yield from _tree_sizes(path / entry.name, skipped)
+            for entry in _by_inode(path):
+                yield from (0,) if entry is None else _tree_sizes(path / entry.name, skipped)
+
+
+def _by_inode(folder: Path) -> Iterator[os.DirEntry[str] | None]:
+    """Yield the entries in the order in which their inodes lie on the disk. While listing, yield None now and then."""
+    with os.scandir(folder) as entries:
+        batch: list[os.DirEntry[str]] = []
+        while more := list(islice(entries, 100)):
+            batch += more
+            yield None
+            if len(batch) >= _SORTED_MAX:
+                yield from sorted(batch, key=machine.entry_order)
+                batch.clear()
+        yield from sorted(batch, key=machine.entry_order)
 
 
 def _shard_sizes(directory: Path) -> Iterator[int]:
     """Yield the bytes that each name adds. The link count alone would mislead, because the trash and backups hold links too."""
     seen: set[int] = set()
     for number in range(DIRECTORIES_COUNT):
-        with os.scandir(directory / SHARDS_NAME / f"{number:02x}") as entries:
-            for entry in entries:
-                with suppress(FileNotFoundError):
-                    yield _added_bytes(directory, entry, seen)
+        for entry in _by_inode(directory / SHARDS_NAME / f"{number:02x}"):
+            with suppress(FileNotFoundError):
+                yield 0 if entry is None else _added_bytes(directory, entry, seen)
 
 
 def _added_bytes(directory: Path, entry: os.DirEntry[str], seen: set[int]) -> int:

@@ -41,6 +41,7 @@ from objstore.jobs.sweep_progress import (
 from objstore.jobs.sweep_references import CatalogPosition, References, SweepScratch
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.reference_scan import SLICE_ROWS, ReferenceScan
 from objstore.metadata.state_machine.commands import RaiseFence
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import Corrupt, CorruptRecord, ShardMissing, Unavailable
@@ -54,7 +55,7 @@ from objstore.storage import Drive, ShardId
 from objstore.storage.format import DIRECTORIES_COUNT, PREFIX_BYTES, extent_hash
 from objstore.storage.offline_drive import OfflineDrive
 
-__all__ = ["Places", "SweepCleanup", "SweepReport", "SweepSettings", "Sweeper"]
+__all__ = ["Places", "SweepReport", "SweepSettings", "Sweeper"]
 
 T = TypeVar("T")
 
@@ -62,8 +63,6 @@ _UNKNOWN: Final = Instant(0)
 
 DOUBLED_MAX: Final = 1_000_000
 """The most duplicated shards that one attempt examines. The directories of the others count as skipped."""
-_SLICE_ROWS: Final = 250
-"""Rows of one read: two or three milliseconds of the event loop."""
 _TRASH_BATCH: Final = 64
 _FIRST_S_MAX: Final = 300.0
 _RETRY_S: Final = 10.0
@@ -71,6 +70,9 @@ _RETRY_S_MAX: Final = 1800.0
 _BACK_MS_MAX: Final = 10_000
 """If the clock was set back by more, writes of this process could look older than its start."""
 _DUTY_PERCENT: Final = 33
+"""Of the time while a sweep runs."""
+_SHARE_PERCENT: Final = 5
+"""Of all time. After a long sweep, this delays the next one beyond its interval."""
 _STEP_S_MAX: Final = 2.5
 """A slower step waited for a drive, and the pause after it does not grow further."""
 
@@ -93,7 +95,7 @@ class SweepSettings(Struct, frozen=True, kw_only=True):
     save_every_s: float = 10.0
     """A shorter sweep saves nothing, unless it is incomplete."""
     references_max: int = HASHES_MAX
-    slice_rows: int = _SLICE_ROWS
+    slice_rows: int = SLICE_ROWS
 
 
 class Places(Struct, frozen=True):
@@ -167,7 +169,7 @@ class Sweeper(Job):
         self._scratch = SweepScratch(places.directories)
         self._progress = SweepProgress(Instant(0))
         self._one_at_a_time = asyncio.Lock()
-        self._save_at_s = 0.0
+        self._save_at_s = self._busy_s = 0.0
         self._retry_s = _RETRY_S
         self._offline: set[DriveId] = set()
         """The drives that the current attempt no longer calls."""
@@ -202,7 +204,8 @@ class Sweeper(Job):
         every_s = self._settings.every_s
         if not report.skipped_drives:
             self._retry_s = _RETRY_S
-            return every_s
+            long_s, self._busy_s = self._busy_s - self._settings.save_every_s, 0.0
+            return max(every_s, long_s * (100 / _SHARE_PERCENT - 100 / _DUTY_PERCENT))
         if report.skipped_drives <= self._offline:
             return min(_RETRY_S, every_s / 2)
         self._retry_s = min(2 * self._retry_s, _RETRY_S_MAX)
@@ -382,7 +385,7 @@ class Sweeper(Job):
         self._save_at_s = self._clock.monotonic_s() + self._settings.save_every_s
         _log.info(
             "sweep_progress",
-            partitions=references.walk.partition,
+            partitions=PARTITIONS_COUNT - len(references.walk.progress.pending),
             directories=DIRECTORIES_COUNT - len(progress.pending),
             scanned=self.report.scanned,
         )
@@ -418,25 +421,26 @@ class Sweeper(Job):
     # --- references
 
     async def _collect(self, references: References) -> None:
-        if references.walk.is_at_end or not references.directories:
+        if references.walk.progress.is_at_end or not references.directories:
             return
         self.report.passes += 1
         count_max = self._settings.references_max
-        while not references.walk.is_at_end:
-            references.add(await self._next_extents(references.walk))
+        scan = self._scan(references.walk)
+        while scan.has_work:
+            references.add(await self._next_extents(scan))
             if references.unsaved_count > count_max and len(references.directories) > 1:
                 await self._save(references)
                 references.shrink(count_max // 2)
             await self._save_if_due(references)
 
-    async def _next_extents(self, walk: CatalogPosition) -> Sequence[Extent]:
-        extents, position = await self._throttled(
-            self._catalog.references(
-                PartitionId(walk.partition), walk.in_partition, limit=self._settings.slice_rows
-            )
+    def _scan(self, walk: CatalogPosition) -> ReferenceScan:
+        catalog, rows = self._catalog, self._settings.slice_rows
+        return ReferenceScan(
+            catalog, walk.progress, all_extents=catalog.references, slice_rows=rows
         )
-        walk.advance(position)
-        return extents
+
+    async def _next_extents(self, scan: ReferenceScan) -> Sequence[Extent]:
+        return [reference.extent for _, reference in await self._throttled(scan.read())]
 
     # --- drives
 
@@ -520,8 +524,9 @@ class Sweeper(Job):
         if not references.doubled_count or not self._settings.judges_copies:
             return
         doubled = await self._load(references.load_doubled)
-        while not references.copies_walk.is_at_end:
-            for extent in await self._next_extents(references.copies_walk):
+        scan = self._scan(references.copies_walk)
+        while scan.has_work:
+            for extent in await self._next_extents(scan):
                 if extent_hash(extent.data_id, extent.part) not in doubled:
                     continue
                 for block, index in product(range(extent.blocks_count), range(extent.scheme.width)):
@@ -560,26 +565,10 @@ class Sweeper(Job):
         """Run a step, then pause to keep the duty cycle."""
         started_s = self._clock.monotonic_s()
         result = await step
-        used_s = self._clock.monotonic_s() - started_s
-        await self.throttle(min(_STEP_S_MAX, used_s), _DUTY_PERCENT)
+        used_s = min(_STEP_S_MAX, self._clock.monotonic_s() - started_s)
+        self._busy_s += used_s
+        await self.throttle(used_s, _DUTY_PERCENT)
         return result
-
-
-class SweepCleanup(Job):
-    """Deletes the scratch files of a sweep that this node began and another coordinator has finished or replaced."""
-
-    name = "sweep-cleanup"
-    is_housekeeping = True
-    scope = Scope.NODE
-    interval_s = first_delay_s = 600.0
-
-    def __init__(self, sweeper: Sweeper) -> None:
-        super().__init__()
-        self._sweeper = sweeper
-
-    async def work(self) -> JobState:
-        await self._sweeper.remove_unused_scratch()
-        return JobState.IDLE
 
 
 async def _size_of(drive: Drive, shard: ShardId) -> int | None:

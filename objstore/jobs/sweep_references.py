@@ -26,11 +26,11 @@ from objstore import machine
 from objstore.free_space import space_of
 from objstore.jobs.sweep_plan import HashSet, Share, name_hash
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.reference_scan import ScanProgress
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
-from objstore.model.names import stamp_of
+from objstore.model.names import PartitionId, stamp_of
 from objstore.model.objects import Extent
 from objstore.model.versioned import RecordCodec
 from objstore.storage import ShardId
@@ -49,23 +49,26 @@ _FREE_BYTES_MIN: Final = 32 * MIB
 
 
 class CatalogPosition(msgspec.Struct, array_like=True):
-    """The position of a walk through the references of all partitions."""
+    """The position of a scan of the references of all partitions."""
 
     partition: int = 0
     after: tuple[object, ...] = ()
-    """The fields of a `ReferencePosition`; empty at the start of the partition."""
+    """Release 0.5.0 reads the partitions in order. It has only these two fields, and continues from them."""
+    scan: ScanProgress | None = None
 
     @property
-    def is_at_end(self) -> bool:
-        return self.partition >= PARTITIONS_COUNT
+    def progress(self) -> ScanProgress:
+        if self.scan is None:
+            self.scan = ScanProgress.start(range(self.partition, PARTITIONS_COUNT))
+            if self.after and self.scan.pending:
+                self.scan.pending[PartitionId(self.partition)] = self.after
+        return self.scan
 
-    @property
-    def in_partition(self) -> ReferencePosition | None:
-        return ReferencePosition._make(self.after) if self.after else None
-
-    def advance(self, position: ReferencePosition | None) -> None:
-        self.partition += position is None
-        self.after = tuple(position or ())
+    def update(self) -> None:
+        """Make the first two fields follow `progress`."""
+        self.partition, self.after = min(
+            self.progress.pending.items(), default=(PARTITIONS_COUNT, ())
+        )
 
 
 class _Checkpoint(msgspec.Struct, array_like=True):
@@ -196,6 +199,8 @@ class References:
                 self._state.files[number] = length + len(data), zlib.crc32(data, checksum)
                 self.unsaved_count -= 0 if number == _DOUBLED else len(data) // _HASH.size
                 data.clear()
+        self.walk.update()
+        self.copies_walk.update()
         temporary = folder / f"{_CHECKPOINT_NAME}.tmp"
         _write_at(temporary, 0, _CODEC.encode(self._state))
         temporary.replace(folder / _CHECKPOINT_NAME)

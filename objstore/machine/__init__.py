@@ -129,6 +129,7 @@ from objstore.machine.sockets import (
 )
 from objstore.machine.space import (
     allocated_bytes,
+    entry_order,
     entry_status,
     filesystem_status,
     forget_pages,
@@ -177,6 +178,7 @@ __all__ = [
     "disk_position",
     "duplicate_above",
     "end_tls_input",
+    "entry_order",
     "entry_status",
     "exit_descriptor",
     "filesystem_status",

@@ -19,6 +19,7 @@ __all__ = [
     "FALLOCATE",
     "FilesystemStatus",
     "allocated_bytes",
+    "entry_order",
     "entry_status",
     "filesystem_status",
     "forget_pages",
@@ -60,6 +61,11 @@ def filesystem_status(place: Path | int) -> FilesystemStatus:
         free_files=status.f_favail,
         is_read_only=bool(status.f_flag & os.ST_RDONLY),
     )
+
+
+def entry_order(entry: os.DirEntry[str]) -> int:
+    """Return a sort key for the place of an entry's status on the disk: its inode number, if the listing has that."""
+    return 0 if sys.platform == "win32" else entry.inode()
 
 
 def entry_status(entry: os.DirEntry[str]) -> os.stat_result:

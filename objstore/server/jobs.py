@@ -31,7 +31,8 @@ from objstore.jobs.repair import Repairer
 from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.snapshots import SnapshotJob, SnapshotParts
-from objstore.jobs.sweep import Places, SweepCleanup, Sweeper, SweepSettings
+from objstore.jobs.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.sweep_cleanup import SweepCleanup
 from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.partitioning import PARTITIONS_COUNT

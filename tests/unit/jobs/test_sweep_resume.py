@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from objstore.jobs import sweep, sweep_references
-from objstore.jobs.sweep import SweepCleanup
+from objstore.jobs.sweep_cleanup import SweepCleanup
 from objstore.model.errors import CorruptRecord, DriveUnavailable, QuorumNotReached
 from objstore.model.instant import Instant
 from objstore.model.objects import Scheme
