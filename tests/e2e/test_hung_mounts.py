@@ -93,9 +93,14 @@ def wait_for_offline_drives(cluster, count):
 
 
 def has_begun_to_exit(pid):
-    """The kernel cannot finish the exit of a process that has changed a mapped file on the paused mount."""
+    """The kernel cannot finish the exit of a process that has changed a mapped file on the paused mount.
+
+    If the mount blocks the main thread, that thread keeps its command line, and the exit shows only as a pending SIGKILL.
+    """
     with suppress(OSError):
-        return not Path(f"/proc/{pid}/cmdline").read_bytes()
+        pending = re.search(r"SigPnd:\s*(\w+)", Path(f"/proc/{pid}/status").read_text())[1]
+        is_killed = int(pending, 16) >> (signal.SIGKILL - 1) & 1
+        return is_killed or not Path(f"/proc/{pid}/cmdline").read_bytes()
     return True
 
 

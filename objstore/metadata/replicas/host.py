@@ -40,6 +40,7 @@ from objstore.metadata.replicas.low_drives import LowDrives
 from objstore.metadata.replicas.offline import OfflineReplicas
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.replicas.plan import with_majority_in
+from objstore.metadata.replicas.probe import probe_file
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.metadata.replicas.statistics import ReplicaStatistics, replica_statistics
 from objstore.metadata.replicas.store import ReplicaStore
@@ -94,6 +95,7 @@ class ReplicaHost:
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         """For each partition whose leadership transfer is ready, the target replica. It has caught up and can be made leader."""
         self._hanging: set[ReplicaStore] = set()
+        self._probing = asyncio.Lock()
         self._avoided: set[ReplicaId] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
@@ -160,7 +162,7 @@ class ReplicaHost:
         if is_seal_error(error):  # No replica has an intact copy of the record.
             return False
         if not isinstance(error, Corrupt):
-            self._probe(local)
+            await self._probe(local)
         if local.failure is not None or not is_unreadable(error):
             return True
         served = [p for p in partitions if self._serving.get(p) is local]
@@ -246,17 +248,14 @@ class ReplicaHost:
         """Record that the hung read of a replica store has returned."""
         self._hanging = {local for local in self._hanging if local is not store}
 
-    def _probe(self, store: ReplicaStore) -> None:
+    async def _probe(self, store: ReplicaStore) -> None:
         """Try to read a replica store's catalog file, and take that store out of service if the read fails."""
-        if store.failure is not None:
-            return
-        try:
-            store.reader.partitions()
-        except apsw.ThreadingViolationError:
-            return  # another thread is using the reader
-        except apsw.Error as error:
-            store.abandon(error)
-            self.on_failure(store, error)
+        async with self._probing:
+            if store.failure is None and store not in self._hanging:
+                error = await probe_file(store, self.hangs, self.goes_on)
+                if error is not None and store.failure is None and store in self.stores:
+                    store.abandon(error)
+                    self.on_failure(store, error)
 
     def publish_to(
         self,
