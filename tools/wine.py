@@ -9,6 +9,7 @@ It installs Debian's Wine and MinGW (as root), conda-forge's CPython for Windows
 environment in `.tools/wine/`, so `python.exe` is the launcher that users have, which starts the interpreter as its child.
 
 Each run gets its own Wine prefix and therefore its own wineserver. It ends with the run, as does every Windows process.
+If the wineserver crashes, Windows processes wait for it forever, so the run then fails at once.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from client_programs import CACHE, CannotGetError, build, install_packages, need, run_quietly
@@ -43,11 +44,13 @@ PREFIX = CACHE / "wine-prefix"
 SETTINGS = {
     "WINEDEBUG": "-all",
     # Without the first two, Wine offers to download Mono and Gecko. The third would write menus into the home directory.
-    "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
+    # The fourth would hold a crashed program in a dialog.
+    "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
     "LC_ALL": "C.UTF-8",  # the encoding of file names; Python still gets code page 1252
 }
 HIDDEN = ("DISPLAY", "WAYLAND_DISPLAY", "HOME", "TMPDIR", "VIRTUAL_ENV", "PYTHONDONTWRITEBYTECODE")
 """Variables that Windows does not have, and one that would make every start slow."""
+POLL_S = 2.0
 RANDOM_BYTES = """
 #include <windows.h>
 #include <ntsecapi.h>
@@ -159,6 +162,23 @@ def session() -> Iterator[dict[str, str]]:
             yield settings
         finally:
             stop_wineserver(settings)
+            while remaining := processes_of(prefix):
+                for pid in remaining:
+                    with suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+
+
+def processes_of(prefix: Path) -> dict[int, str]:
+    """Return the name of each process that uses the prefix. Look at threads, because a process can outlive its first one."""
+    found, setting = {}, os.fsencode(f"WINEPREFIX={prefix}")
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # It has ended, or belongs to another user.
+            for thread in process.glob("task/*"):
+                with suppress(OSError):
+                    if setting in (thread / "environ").read_bytes().split(b"\0"):
+                        found[int(process.name)] = (process / "comm").read_text().strip()
+                        break
+    return found
 
 
 def run(command: list[str | Path]) -> int:
@@ -169,7 +189,20 @@ def run(command: list[str | Path]) -> int:
     environment["PYTHONPYCACHEPREFIX"] = in_wine(CACHE / "wine-bytecode")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as copier, session() as settings:
         streams = {"stdin": subprocess.DEVNULL, "stdout": copier.stdin, "stderr": copier.stdin}
-        return subprocess.call(["wine", *command], env=environment | settings, **streams)
+        program = subprocess.Popen(["wine", *command], env=environment | settings, **streams)
+        return wait_for(program, Path(settings["WINEPREFIX"]))
+
+
+def wait_for(program: subprocess.Popen[bytes], prefix: Path) -> int:
+    """Return the exit code of a Windows program. Exit if its wineserver ends first."""
+    has_started = False
+    while True:
+        names = processes_of(prefix).values()
+        with suppress(subprocess.TimeoutExpired):
+            return program.wait(POLL_S)
+        if has_started and not any(name.startswith("wineserver") for name in names):
+            sys.exit("wine: FAILED: the wineserver has crashed")
+        has_started = has_started or "services.exe" in names
 
 
 def stop_wineserver(settings: dict[str, str]) -> None:

@@ -18,6 +18,17 @@ from tests.needs import ROOT
 
 PROGRAM = shutil.which("objstore-node")
 ADDRESSES = ("--address=127.0.0.1:0", "--console-address=")
+CTRL_C = """
+import os, signal, threading, time
+
+def press():
+    while not os.path.exists({trigger!a}):
+        time.sleep(0.05)
+    signal.raise_signal(signal.SIGINT)
+
+threading.Thread(target=press, daemon=True).start()
+"""
+"""A `sitecustomize` module. A test has no console for Ctrl-C. Killing the server in a socket call damages Wine's state."""
 
 
 def test_the_test_in_the_readme_passes(tmp_path):
@@ -31,7 +42,10 @@ def test_the_test_in_the_readme_passes(tmp_path):
     assert "1 passed" in done.stdout
 
 
-def test_the_throwaway_server_serves_boto3(tmp_path, monkeypatch, pattern):
+def test_the_throwaway_server_serves_boto3_until_ctrl_c(tmp_path, monkeypatch, pattern):
+    trigger = tmp_path / "stop"
+    (tmp_path / "sitecustomize.py").write_text(CTRL_C.format(trigger=str(trigger)))
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     command = [PROGRAM, "serve", "--throwaway", "--log-format=json", *ADDRESSES]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as server:
@@ -53,7 +67,9 @@ def test_the_throwaway_server_serves_boto3(tmp_path, monkeypatch, pattern):
                 s3.put_object(Bucket="box", Key="CON:?.", Body=pattern(1 << 20))
                 assert s3.get_object(Bucket="box", Key="CON:?.")["Body"].read() == pattern(1 << 20)
         finally:
-            server.kill()
+            trigger.touch()
+            lines.append(server.stdout.read())
+    assert server.returncode == 0, lines
 
 
 @pytest.mark.parametrize("is_cluster", [False, True], ids=["data", "cluster"])
