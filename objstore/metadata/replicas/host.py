@@ -251,11 +251,12 @@ class ReplicaHost:
     async def _probe(self, store: ReplicaStore) -> None:
         """Try to read a replica store's catalog file, and take that store out of service if the read fails."""
         async with self._probing:
-            if store.failure is None and store not in self._hanging:
-                error = await probe_file(store, self.hangs, self.goes_on)
-                if error is not None and store.failure is None and store in self.stores:
-                    store.abandon(error)
-                    self.on_failure(store, error)
+            if store.failure is not None or store in self._hanging:
+                return
+            error = await probe_file(store, self.hangs, self.goes_on)
+            if error is not None and store in self.stores:
+                store.abandon(error)
+                self.on_failure(store, error)
 
     def publish_to(
         self,
