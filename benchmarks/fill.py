@@ -5,6 +5,9 @@
 List every directory of the store, or of all nodes of a cluster. The bucket must be empty and unversioned, and have no rules. The
 catalogs are written without a journal, so an interrupted fill destroys the store. Use it only for stores that you can discard.
 
+The keys are hashes, as those of many applications are, so neighbouring rows lie far apart in the file. `--ascending` makes
+listings and scans about 70 times cheaper on a hard disk, which flatters every measurement of them.
+
 Worker processes encode batches of rows with the product's codecs, as small in-memory databases. SQLite then copies each batch
 into every replica without calling Python for each row.
 """
@@ -28,7 +31,7 @@ from pathlib import Path
 import apsw
 from msgspec import Raw, msgpack
 from msgspec.structs import replace
-from xxhash import xxh3_64_digest
+from xxhash import xxh3_64_digest, xxh3_128_hexdigest
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.reader import ControlReader
@@ -38,6 +41,7 @@ from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_writer
 from objstore.metadata.state_machine.records import EXTENT_CODEC, VERSION_CODEC
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.objects import (
     BucketRecord,
     Extent,
@@ -55,26 +59,25 @@ from objstore.storage.format import NewShard, ShardHeader, ShardId, encode_prefi
 from objstore.storage.layout import read_identity, shard_path
 
 PREFIX = "filled/"
-FOLDER_ROWS = 10_000
+FOLDERS = 256
 OBJECT_BYTES = 64
 BATCH_ROWS = 20_000
 AGE_MS = 3 * 86_400_000
 """The objects are old enough for the sweep, and for a lifecycle rule of one day."""
 BLOCK_BYTES = 4 * 2**20
 
-_KEY = PREFIX.encode() + b"%05d/object-%010d.bin"
-_BATCH = "CREATE TABLE new (number INTEGER PRIMARY KEY, partition, key, at, etag, record, digest, data, data_id, extent)"
+_BATCH = "CREATE TABLE new (number INTEGER PRIMARY KEY, partition, key, at, size, etag, record, digest, data, data_id, extent)"
 _MINE = "FROM batch.new CROSS JOIN mine USING (partition)"
 _COPY = f"""
 BEGIN;
 INSERT INTO inline (id, digest, data) SELECT :inline + number, digest, data {_MINE} WHERE data NOT NULL;
 INSERT INTO objects (shard, key, sequence, version_id, is_delete_marker, last_modified, size, etag, storage_class, owner,
                      inline_id, record)
-    SELECT shard, key, :sequence + number, 'null', 0, at, {OBJECT_BYTES}, etag, 'STANDARD', :owner,
+    SELECT shard, key, :sequence + number, 'null', 0, at, size, etag, 'STANDARD', :owner,
            iif(data NOT NULL, :inline + number, NULL), record {_MINE};
 INSERT INTO repair (partition, data_id, part, since, bucket_id, key, version_id, record)
     SELECT partition, data_id, 0, at, :bucket, key, 'null', extent {_MINE} WHERE extent NOT NULL;
-UPDATE shards SET objects = objects + added, versions = versions + added, size_bytes = size_bytes + added * {OBJECT_BYTES}
+UPDATE shards SET objects = objects + added, versions = versions + added, size_bytes = size_bytes + added_bytes
     FROM batch.counts WHERE bucket_id = :bucket AND shards.partition = counts.partition;
 COMMIT
 """
@@ -95,6 +98,16 @@ class Contents:
     """A directory that missed all shard writes, so that these objects are in the repair queue."""
     files_below: int = sys.maxsize
     """Objects from this number on get no shard files. They are unreadable, and `check` reports them."""
+    inline_bytes: int = OBJECT_BYTES
+    shard_bytes: int = OBJECT_BYTES
+    """The size of the objects in shard files."""
+    is_ascending: bool = False
+
+    def has_shards(self, number: int) -> bool:
+        return bool(self.shard_every) and number % self.shard_every == 0
+
+    def size_of(self, number: int) -> int:
+        return self.shard_bytes if self.has_shards(number) else self.inline_bytes
 
 
 @dataclass(frozen=True)
@@ -108,12 +121,18 @@ class _Plan:
     first_ms: int
 
 
-def key_of(number: int) -> bytes:
-    return _KEY % (number // FOLDER_ROWS, number)
+def folder_of(number: int) -> str:
+    return f"{PREFIX}{number % FOLDERS:02x}/"
 
 
-def body_of(number: int) -> bytes:
-    return b"%016d" % number * (OBJECT_BYTES // 16)
+def key_of(number: int, *, is_ascending: bool = False) -> bytes:
+    if is_ascending:
+        return f"{PREFIX}{number:035d}".encode()
+    return (folder_of(number) + xxh3_128_hexdigest(b"%d" % number)).encode()
+
+
+def body_of(number: int, size: int = OBJECT_BYTES) -> bytes:
+    return (b"%016d" % number * (size // 16 + 1))[:size]
 
 
 def _open_control(directory: Path) -> tuple[ControlReader, Path]:
@@ -134,7 +153,8 @@ class _ShardWriter:
         self._paths = {
             slot_of(layout.records[read_identity(each).drive_id]): each for each in plan.directories
         }
-        self._scheme = Scheme(1, min(3, len(self._paths)) - 1)
+        data_drives = sum(not is_catalog_drive(slot) for slot in self._paths)
+        self._scheme = Scheme(1, min(3, data_drives) - 1)
 
     def store(self, number: int, at: int, data: bytes) -> Extent:
         data_id = at.to_bytes(6) + number.to_bytes(5) + xxh3_64_digest(data)[:5]
@@ -152,17 +172,17 @@ class _ShardWriter:
         return extent
 
 
-def _record_encoder(owner: str) -> Callable[[bytes, int, str, object, int], bytes]:
+def _record_encoder(owner: str) -> Callable[[bytes, int, int, str, object, int], bytes]:
     """Return a faster `VERSION_CODEC.encode`, which replaces the varying fields in a record of that codec."""
     system = SystemMetadata("application/octet-stream")
     model = ObjectVersion(b"", "null", 0, owner, size=OBJECT_BYTES, system=system)
     record, encode = VERSION_CODEC.encode(model), msgpack.Encoder().encode
     version, fields = record[:1], msgpack.decode(verified_payload(record), type=list[Raw])
-    varying = ("key", "last_modified", "etag", "body", "sequence")
-    a, b, c, d, e = map(ObjectVersion.__struct_fields__.index, varying)
+    varying = ("key", "last_modified", "size", "etag", "body", "sequence")
+    a, b, c, d, e, f = map(ObjectVersion.__struct_fields__.index, varying)
 
     def encode_record(*values: object) -> bytes:
-        fields[a], fields[b], fields[c], fields[d], fields[e] = values
+        fields[a], fields[b], fields[c], fields[d], fields[e], fields[f] = values
         payload = encode(fields)
         return version + xxh3_64_digest(version + payload) + payload
 
@@ -170,32 +190,36 @@ def _record_encoder(owner: str) -> Callable[[bytes, int, str, object, int], byte
 
 
 def _rows(plan: _Plan, numbers: range) -> Iterator[tuple[object, ...]]:
-    bucket_id, spread, every = plan.bucket.bucket_id, plan.bucket.spread, plan.contents.shard_every
-    shards = _ShardWriter(plan) if every else None
+    bucket_id, spread, contents = plan.bucket.bucket_id, plan.bucket.spread, plan.contents
+    shards = _ShardWriter(plan) if contents.shard_every else None
     encode, inline = _record_encoder(plan.bucket.owner), InlineBody()
     partition = partition_of(bucket_id, spread, key_of(0))
     for number in numbers:
-        key, data, at = key_of(number), body_of(number), plan.first_ms + number // 10
+        key, size = key_of(number, is_ascending=contents.is_ascending), contents.size_of(number)
+        data, at = body_of(number, size), plan.first_ms + number // 10
         etag, sequence = md5(data).hexdigest(), plan.first_sequence + number
         if spread > 1:
             partition = partition_of(bucket_id, spread, key)
-        if shards and number % every == 0:
+        row = number, partition, key, at, size, etag
+        if shards and contents.has_shards(number):
             extent = shards.store(number, at, data)
             queued = EXTENT_CODEC.encode(extent) if extent.misplaced else None
-            record = encode(key, at, etag, ExtentBody(extent), sequence)
-            yield number, partition, key, at, etag, record, None, None, extent.data_id, queued
+            record = encode(key, at, size, etag, ExtentBody(extent), sequence)
+            yield *row, record, None, None, extent.data_id, queued
         else:
-            record = encode(key, at, etag, inline, sequence)
-            yield number, partition, key, at, etag, record, xxh3_64_digest(data), data, None, None
+            record = encode(key, at, size, etag, inline, sequence)
+            yield *row, record, xxh3_64_digest(data), data, None, None
 
 
 def _encode_batch(plan: _Plan, numbers: range) -> bytes:
     with closing(apsw.Connection(":memory:")) as batch:
         with batch:
             batch.execute(_BATCH)
-            batch.executemany("INSERT INTO new VALUES (?,?,?,?,?,?,?,?,?,?)", _rows(plan, numbers))
+            batch.executemany(
+                "INSERT INTO new VALUES (?,?,?,?,?,?,?,?,?,?,?)", _rows(plan, numbers)
+            )
             batch.execute(
-                "CREATE TABLE counts AS SELECT partition, count(*) AS added FROM new GROUP BY 1"
+                "CREATE TABLE counts AS SELECT partition, count(*) AS added, sum(size) AS added_bytes FROM new GROUP BY 1"
             )
         return batch.serialize("main")
 
@@ -319,13 +343,16 @@ def main() -> int:
     add("--rows", type=int, required=True)
     add("--shard-every", type=int, default=0, metavar="N", help="store every N-th object in shard files")  # fmt: skip
     add("--offline", type=Path, metavar="DIR", help="queue this directory's shards for repair")
+    add("--ascending", action="store_true", help="write the keys in their order, instead of hashes")
     options = parser.parse_args()
     if options.rows < 1 or options.shard_every < 0:
         parser.error("--rows must be positive, and --shard-every must not be negative")
     if options.offline not in (None, *options.directories):
         parser.error("--offline must be one of the directories")
     started_s = time.monotonic()
-    contents = Contents(options.rows, options.shard_every, options.offline)
+    contents = Contents(
+        options.rows, options.shard_every, options.offline, is_ascending=options.ascending
+    )
     try:
         fill(options.directories, options.bucket, contents)
     except FillError as error:

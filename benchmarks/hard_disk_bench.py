@@ -81,7 +81,7 @@ def median_read_s(device: Path, size: int, stride: int) -> float:
 def probe(top: Path) -> None:
     """Print how closely a disk follows the model on this machine."""
     with Resources() as resources:
-        device = resources.enter_context(hard_disk(top / "probe.img"))
+        device = resources.enter_context(hard_disk(top / "probe.img")).device
         print(
             f"A 4 KiB read takes {median_read_s(device, 4 * KIB, 64 * MIB) * 1000:.1f} ms with a seek and "
             f"{median_read_s(device, 4 * KIB, 4 * KIB) * 1000:.1f} ms without. "
@@ -142,7 +142,7 @@ def measure(
     rates = {}
     with Resources() as disks:
         devices = {
-            directory: disks.enter_context(hard_disk(directory.with_suffix(".img")))
+            directory: disks.enter_context(hard_disk(directory.with_suffix(".img"))).device
             for node in range(shape.nodes)
             for directory in shape.directories(home, node)
         }

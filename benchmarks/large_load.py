@@ -16,7 +16,7 @@ from http.client import HTTPException
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from benchmarks.fill import FOLDER_ROWS, PREFIX, body_of, key_of
+from benchmarks.fill import FOLDERS, body_of, folder_of, key_of
 from benchmarks.large_store import BUCKET, MIB, LargeStore, say
 from objstore.testing.raw_client import RawAnswer, RawCall, RawClient
 from tests.kit.machines.mixed_cluster import ROOT_KEYS
@@ -274,10 +274,9 @@ class Workload:
         rows = self._store.rows
 
         def count(first: int) -> int:
-            listed = self._list_all(f"{PREFIX}{first // FOLDER_ROWS:05d}/")
-            numbers = range(first, min(rows, first + FOLDER_ROWS))
-            if listed != [key_of(number).decode() for number in numbers]:
-                self._found_wrong(f"the listing of the filled objects {numbers} differs")
+            listed = self._list_all(folder_of(first))
+            if listed != sorted(key_of(number).decode() for number in range(first, rows, FOLDERS)):
+                self._found_wrong(f"the listing of {folder_of(first)} differs")
             return len(listed)
 
         half = min(rows, FILLED_SAMPLE) // 2
@@ -285,7 +284,7 @@ class Workload:
         sample = [*random.Random(0).sample(range(rows), half), *range(0, rows, 1000)[:half]]
         with ThreadPoolExecutor(VERIFIERS) as pool:
             list(pool.map(lambda number: self._verify(self._read_filled, number), sample))
-            return sum(pool.map(count, range(0, rows, FOLDER_ROWS)))
+            return sum(pool.map(count, range(FOLDERS)))
 
 
 def _retried(request: Callable, *arguments: object, attempts: int = 5):
