@@ -22,6 +22,7 @@ from objstore.config.text import printable
 from objstore.config.volumes import concerns_minio, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.machine.filesystems import zfs_pool
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -81,6 +82,7 @@ _MISSING_STEP: Final = (
 _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all objects.
 
 Standalone store: list all its directories, including any whose disk has failed, or pass its --config. Its server may be running.
+Its catalog drives are included if they are where the server last used them. Otherwise pass them with --catalog-dir.
 
 Cluster: omit the directories, and pass any running node and the cluster secret, or a node's --config. The backup is read over
 the network from any machine, while clients keep writing. It holds all buckets at one moment, and one copy of the data.
@@ -107,8 +109,9 @@ Examples:
 """
 _RESTORE_HELP: Final = """Restore a store from a backup.
 
-BACKUP is one of the dated folders that `backup` creates. Pass as many new or empty directories as the store had. The command
-verifies the catalog and all object data. Afterwards, start the server with these directories.
+BACKUP is one of the dated folders that `backup` creates. Pass as many new or empty directories as the store had data
+directories, and any number of catalog directories. The command verifies the catalog and all object data. Afterwards, start the
+server with these directories.
 
 The backup of a cluster is spread over as many directories as you pass, one for each drive. It becomes a standalone store with a
 new ID, which can then be the first node of a new cluster.
@@ -119,6 +122,8 @@ Exit code: 0 success; 1 the store was restored with the problems listed in the o
 Examples:
   objstore-node restore /mnt/backup/2027-01-05T02-00-00Z --to ./data
   objstore-node restore /backup/2027-01-05T02-00-00Z --to /mnt/a --to /mnt/b
+  objstore-node restore /backup/2027-01-05T02-00-00Z --to /mnt/a \\
+      --catalog-dir /mnt/ssd
 """
 
 
@@ -137,6 +142,9 @@ class _Line:
     def show_catalog(self, done: int, total: int, read_bytes: int) -> None:
         """Show how many partitions of a cluster's catalog are done."""
         self._draw(f"read {done} of {total} catalog partitions, {read_bytes / 1e6:,.0f} MB")
+
+    def show_move(self, left: int) -> None:
+        self._draw(f"moving the catalog: {counted(left, 'partition')} left")
 
     def _draw(self, text: str) -> None:
         now = time.monotonic()
@@ -158,6 +166,14 @@ class _Line:
     required=True,
     type=DIRECTORY,
     help="Directory in which to create the backup, preferably on another disk.",
+)
+@click.option(
+    "--catalog-dir",
+    "catalog_dirs",
+    metavar="DIR",
+    multiple=True,
+    type=VOLUME,
+    help="A catalog directory of the standalone store (repeatable).",
 )
 @click.option(
     "--keep",
@@ -192,6 +208,7 @@ class _Line:
 def backup(  # noqa: PLR0913 - one for each option
     *,
     dirs: tuple[Path, ...],
+    catalog_dirs: tuple[Path, ...],
     to: Path,
     keep: int | None,
     trial_restore: Path | None,
@@ -201,17 +218,18 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
-    from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
+    from objstore.cli.directories import reach_store  # noqa: PLC0415 - see the module docstring
 
-    if dirs and (config or any(given.values())):
+    if (dirs or catalog_dirs) and (config or any(given.values())):
         raise click.UsageError(
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
     line = _Line("saved")
     try:
-        if not dirs and not any(given.values()):
+        if not (dirs or catalog_dirs or any(given.values())):
             dirs = _standalone_directories(config)
-        with reach_directories(dirs, tolerates_hung=True) as dirs:
+        with reach_store([*dirs, *catalog_dirs]) as (data, catalog):
+            dirs = (*data, *catalog)
             filesystems = _filesystems(dirs)  # now, because a drive may hang after the copy
             save = (
                 partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
@@ -262,9 +280,9 @@ def _standalone_directories(config: Path | None) -> tuple[Path, ...]:
     """Return the directories in the settings, unless those describe a cluster node."""
     from objstore.config.sources import load_settings  # noqa: PLC0415 - see the module docstring
 
-    wanted = ("dirs", "peer_address")
+    wanted = ("dirs", "catalog_dirs", "peer_address")
     settings = load_settings(flags={}, environ=os.environ, config_file=config, only=wanted)
-    return () if settings.cluster.peer_address else settings.storage.dirs
+    return () if settings.cluster.peer_address else settings.storage.all_dirs
 
 
 def _after_command(made: Backup, command: str, *, is_json: bool) -> Backup:
@@ -295,9 +313,13 @@ def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
 
     try:
         with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as folder:
-            directories = [Path(folder, drive.folder) for drive in made.manifest.drives]
+            paths = {Path(folder, one.folder): one.drive_id for one in made.manifest.drives}
             found = restore_backup(
-                made.folder, directories, as_new=True, progress=_Line("restored").show
+                made.folder,
+                [path for path, drive in paths.items() if not is_catalog_drive(drive)],
+                catalog_dirs=[path for path, drive in paths.items() if is_catalog_drive(drive)],
+                as_new=True,
+                progress=_Line("restored").show,
             )
         problems = [*found.warnings, *found.damaged, *found.unreadable]
     except (StartupError, OSError) as error:
@@ -358,7 +380,15 @@ def _save_cluster(
     required=True,
     multiple=True,
     type=VOLUME,
-    help="Target directory (repeatable).",
+    help="Target data directory (repeatable).",
+)
+@click.option(
+    "--catalog-dir",
+    "catalog_dirs",
+    metavar="DIR",
+    multiple=True,
+    type=VOLUME,
+    help="Target catalog directory (repeatable). Without one, the catalog is restored to the data directories.",
 )
 @click.option(
     "--as-new",
@@ -366,14 +396,31 @@ def _save_cluster(
     help="Give the restored store a new ID, so that it can run alongside the original.",
 )
 @json_option
-def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool) -> int:
+def restore(
+    folder: Path,
+    dirs: tuple[Path, ...],
+    catalog_dirs: tuple[Path, ...],
+    *,
+    as_new: bool,
+    is_json: bool,
+) -> int:
     from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
-    from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - see the module docstring
+    from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
+    from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - likewise
+    from objstore.observability.logs import configure_logs  # noqa: PLC0415 - likewise
 
+    configure_logs(LogSettings(log_level="error"))  # The move of a catalog logs its rings.
     line = _Line("restored")
     try:
-        with reach_directories(dirs) as dirs:  # noqa: PLR1704 - the volumes must not be used
-            made = restore_backup(folder, dirs, as_new=as_new, progress=line.show)
+        with reach_directories(dirs) as dirs, reach_directories(catalog_dirs):  # noqa: PLR1704 - the volumes must not be used
+            made = restore_backup(
+                folder,
+                dirs,
+                catalog_dirs=catalog_dirs,
+                as_new=as_new,
+                progress=line.show,
+                move_progress=line.show_move,
+            )
     except StartupError as error:
         return print_startup_error(error, "The restore failed:")
     finally:
@@ -383,8 +430,13 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool, is_json: bool
         result["is_complete"] = not (made.warnings or made.damaged or unreadable)
         result.update(directories=list(map(str, dirs)), shards=made.shards, damaged=made.damaged)
         result.update(warnings=[*made.warnings, *made.replica_warnings], unreadable=unreadable)
+        result["catalog_directories"] = catalog = list(map(str, catalog_dirs))
         is_imported = any(map(concerns_minio, dirs))
-        start = suggest("server", *map(volume_of, dirs)) if is_imported else suggest("serve", *dirs)
+        start = (
+            suggest("server", *map(volume_of, dirs), catalog_dir=catalog)
+            if is_imported
+            else suggest("serve", *dirs, catalog_dir=catalog)
+        )
         click.echo(f"Restored {counted(made.shards, 'shard')}. Start the server with: {start}")
         click.echo(_SAME_SETTINGS)
         click.echo(_BESIDE_ORIGINAL if as_new or made.manifest.is_cluster else _REPLACES_ORIGINAL)

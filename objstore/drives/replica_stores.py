@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import apsw
@@ -80,25 +81,29 @@ class ReplicaStores:
             await store.close()
 
     def open_store(self, data_dir: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
-        """Open the catalog file in a data directory, or create it if `is_new`. Return None if the file is unusable.
+        """Like `open_file`, but return None for a drive that is offline."""
+        if data_dir.drive is None:
+            return None
+        return self.open_file(data_dir.directory, data_dir.drive_id, is_new=is_new)
+
+    def open_file(self, directory: Path, drive: DriveId, *, is_new: bool) -> ReplicaStore | None:
+        """Open the catalog file in a drive's directory, or create it if `is_new`. Return None if the file is unusable.
 
         A drive whose catalog file has disappeared or is empty has forgotten its votes in leader elections. It must not rejoin
         under the same ID, so the drive monitor gives it a new ID and a new catalog. A file in a newer format, or one that fails
         to open for another reason, is left unchanged.
         """
-        path = overlaid(data_dir.directory / CATALOG_FILE_NAME)
-        if data_dir.drive is None:
-            return None
+        path = overlaid(directory / CATALOG_FILE_NAME)
         if not is_new and not (path.exists() and path.stat().st_size):
             path.unlink(missing_ok=True)
-            _log.error("replica_store_gone", directory=data_dir.path)
-            self._unusable[data_dir.drive_id] = CorruptRecord("the catalog file is missing")
+            _log.error("replica_store_gone", directory=str(directory.absolute()))
+            self._unusable[drive] = CorruptRecord("the catalog file is missing")
             return None
         try:
             opening = partial(
                 ReplicaStore,
                 path,
-                ReplicaId(data_dir.drive_id),
+                ReplicaId(drive),
                 self._transport,
                 on_report=self._host.on_report,
                 on_failure=self._host.on_failure,
@@ -107,8 +112,10 @@ class ReplicaStores:
             )
             store = attempt(path, opening, ReplicaStore.discard)
         except (apsw.Error, ObjstoreError, OSError) as error:
-            _log.error("replica_store_unusable", directory=data_dir.path, cause=str(error))
-            self._unusable[data_dir.drive_id] = error
+            _log.error(
+                "replica_store_unusable", directory=str(directory.absolute()), cause=str(error)
+            )
+            self._unusable[drive] = error
             return None
         store.stamp_by(self.stamp)
         store.start()

@@ -38,6 +38,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.sqlite.row_scan import scan_partition
 from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -83,10 +84,14 @@ class StoreLayout:
     released: Collection[DriveId] = ()
     """The slots of the retired drives that are empty. The store does not need them."""
 
-    def other_directories(self, slots: Collection[DriveId]) -> list[str]:
-        """Return the last known paths of the store's directories, except those with these ring slots."""
+    def other_directories(
+        self, slots: Collection[DriveId], role: DriveRole = DATA_ROLE
+    ) -> list[str]:
+        """Return the last known paths of the store's directories of one role, except those with these ring slots."""
         paths = {slot_of(record): record.path for record in self.records.values()}
-        members = (member.drive for member in self.data.current.members)
+        members = [member.drive for member in self.data.current.members]
+        if role == CATALOG_ROLE:
+            members = list(filter(is_catalog_drive, paths))
         return [
             paths.get(slot, f"drive {slot}")
             for slot in members

@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from objstore.cluster.drive_records import slot_of
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE, key_file_text, read_key_copies
@@ -51,6 +51,7 @@ from objstore.integrity.store_reader import (
     why_no_layout,
 )
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
@@ -62,12 +63,16 @@ from objstore.survey import responding
 
 __all__ = ["create_backup"]
 
+_NOT_FOUND: Final = "this catalog drive was not listed or found"
+
 
 class _Sources(NamedTuple):
     store: str
     drives: dict[SavedDrive, Path]
     unusable: dict[str, str]
     """Why a named directory cannot be saved, by absolute path."""
+    layout: StoreLayout
+    """As it was when the backup began."""
 
 
 def create_backup(
@@ -145,6 +150,8 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
                 f"{directory} holds a drive that does not belong to the store in {layout.control_file.parent}",
                 next_step="list the directories of only one store",
             )
+        if record.role == CATALOG_ROLE and slot_of(record) in layout.released:
+            continue
         store = identity.cluster_id
         saved = SavedDrive(
             str(number),
@@ -159,19 +166,19 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
             *(f"{path}: {cause}" for path, cause in unusable.items()),
             next_step="list the directories of a store, not those of a backup",
         )
-    return _Sources(store, drives, unusable)
+    return _Sources(store, drives, unusable, layout)
 
 
 def _take(
     sources: _Sources, verify_percent: int, progress: Progress, part: Path, made: Instant
 ) -> Backup:
-    store, drives, _ = sources
+    store, drives = sources.store, sources.drives
     earlier = _earlier(part.parent, store)
     targets = {drive: part / drive.folder for drive in drives}
     for target in targets.values():
         target.mkdir()
     _copy_keys({drives[drive]: target for drive, target in targets.items()})
-    skipped = copy_databases({d.drive_id: (path, targets[d]) for d, path in drives.items()})
+    skipped = _copy_databases(sources, targets)
     require_unchanged()
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
@@ -213,6 +220,22 @@ def _take(
         rotation_end=saver.rotation.end,
     )
     return Backup(part, manifest, copied_bytes, tuple(warnings), tuple(damaged))
+
+
+def _copy_databases(sources: _Sources, targets: Mapping[SavedDrive, Path]) -> list[str]:
+    ring = sources.layout.metadata
+    pairs = {drive.drive_id: (path, targets[drive]) for drive, path in sources.drives.items()}
+    try:
+        return copy_databases(pairs, 0 if ring is None else ring.partitions_count)
+    except StartupError as error:
+        slots = {drive.slot for drive in sources.drives}
+        if not (absent := sources.layout.other_directories(slots, CATALOG_ROLE)):
+            raise
+        raise StartupError(
+            *error.causes,
+            *(f"{path}: {sources.unusable.get(path, _NOT_FOUND)}" for path in absent),
+            next_step="mount the store's catalog drives, and pass each with `backup --catalog-dir DIR`",
+        ) from error
 
 
 def _database_faults(
@@ -283,9 +306,11 @@ def _update_root_keys(control_file: Path, targets: Sequence[Path]) -> None:
 def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
     """Yield a warning for each directory that is not in the backup."""
     unusable = dict(sources.unusable)
-    for path in layout.other_directories({drive.slot for drive in sources.drives}):
-        why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not listed"
-        yield f"{path} belongs to the store and {why}: the backup lacks its copies of the data"
+    slots = {drive.slot for drive in sources.drives}
+    for role in (DATA_ROLE, CATALOG_ROLE):
+        for path in layout.other_directories(slots, role):
+            why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not listed"
+            yield f"{path} belongs to the store and {why}: the backup lacks its copies of the {role}"
     for path, cause in unusable.items():
         yield f"{path} was left out: {cause}"
 

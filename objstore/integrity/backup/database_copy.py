@@ -55,6 +55,11 @@ FROM (
     FROM replicas r LEFT JOIN partitions USING (partition) WHERE r.partition>=0
 ) c
 """
+_NO_MAJORITY: Final = (
+    "no majority of the catalog's replicas is up to date: "
+    "too many directories are missing, or one is being rebuilt"
+)
+_LIST_ALL: Final = "mount and list all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`"
 _REVISION: Final = "SELECT coalesce(max(revision), 0) FROM changes"
 _BUCKET_CHANGE: Final = "SELECT 1 FROM changes WHERE revision>? AND key GLOB ? LIMIT 1"
 
@@ -71,11 +76,14 @@ class Replica(NamedTuple):
     has_epoch: int = 0
 
 
-def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
+def copy_databases(
+    drives: Mapping[DriveId, tuple[Path, Path]], partitions_count: int = 0
+) -> list[str]:
     """Copy each drive's catalog and control store from the first directory of its pair to the second. Blocks.
 
-    A file that cannot be opened is skipped if other drives have replicas. Returns a warning for each such file. Raises
-    `apsw.Error`, `OSError` or `StartupError` if a copy fails or the read transactions never become consistent.
+    `partitions_count` is that of a replicated catalog. A file that cannot be opened is skipped if other drives have replicas.
+    Returns a warning for each such file. Raises `apsw.Error`, `OSError` or `StartupError` if a copy fails, the files lack a
+    partition, or the read transactions never become consistent.
     """
     skipped: list[str] = []
     with ExitStack() as stack:
@@ -103,6 +111,9 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
             return sources
 
         catalogs = opened(CATALOG_FILE_NAME, open_catalog_reader, _replicas)
+        found = {partition for source in catalogs.values() for partition in _replicas(source)}
+        if len(found) < partitions_count:
+            raise StartupError(*skipped, _NO_MAJORITY, next_step=_LIST_ALL)
         controls = opened(
             CONTROL_FILE_NAME,
             partial(open_reader, cache_kib=_CACHE_KIB),
@@ -134,11 +145,7 @@ def _hold_together(
         for source in (*catalogs.values(), *controls):
             source.execute("COMMIT")
         time.sleep(_AGAIN_S)
-    raise StartupError(
-        "no majority of the catalog's replicas is up to date: too many directories are missing, or one is being rebuilt",
-        next_step="mount and list all directories of the store; during a rebuild, "
-        "try again when the server logs `rebuild_ended`",
-    )
+    raise StartupError(_NO_MAJORITY, next_step=_LIST_ALL)
 
 
 def _replicas(source: apsw.Connection) -> dict[int, Replica]:

@@ -79,8 +79,8 @@ def repair_catalog(
 
     Files from damaged packs stay if they may be needed. Return whether the rest were a minority of some partition.
     """
-    if layout.metadata is None:
-        return False
+    if layout.metadata is None or layout.metadata.width == 1:
+        return False  # The other files have at most former replicas.
     usable = {drive for drive in databases.applied if not faults.get(drive)}
     missing = set(range(layout.metadata.partitions_count))
     if databases.losses.unreadable or missing.difference(

@@ -23,7 +23,8 @@ from objstore.config.text import printable
 from objstore.drives.minio_notes import SETTINGS
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
-from objstore.integrity.backup.cluster_restore import new_drives, spread_over
+from objstore.integrity.backup.catalog_move import remove_catalog_drives
+from objstore.integrity.backup.cluster_restore import spread_over
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import (
     forget_origins,
@@ -44,14 +45,15 @@ from objstore.integrity.backup.packs import PACKS_NAME
 from objstore.integrity.backup.pause import pause_restored_store
 from objstore.integrity.backup.replicas import repair_catalog, repair_control, repair_root_keys
 from objstore.integrity.backup.shards import copy_shard, is_full
+from objstore.integrity.backup.targets import Targets, assign_targets
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import DatabaseCheck, check_databases
 from objstore.integrity.store_reader import StoreLayout, read_layout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId
-from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.format import ShardId
 from objstore.storage.layout import (
@@ -87,19 +89,24 @@ def restore_backup(
     folder: Path,
     directories: Sequence[Path],
     *,
+    catalog_dirs: Sequence[Path] = (),
     as_new: bool = False,
     progress: Callable[[int, int], None] = lambda *_: None,
+    move_progress: Callable[[int], None] = lambda _: None,
 ) -> Restored:
     """Restore a backup into empty directories. `as_new` gives the store a new ID. Blocks. Raises `StartupError`."""
     manifest, notes = _intact_manifest(folder)
     _require_catalog(folder, manifest)
-    places = _places(folder, manifest, directories)
-    _require_empty(directories)
+    targets = assign_targets(folder, manifest, directories, catalog_dirs)
+    places = targets.kept | targets.staged
+    _require_empty([*directories, *catalog_dirs])
     shards, damaged = 0, list[str]()
     try:
-        for directory in directories:
+        for directory in (*directories, *catalog_dirs):
             directory.mkdir(mode=0o750, exist_ok=True)
             check_locks(directory, directory)
+        for directory in targets.staged.values():
+            directory.mkdir(parents=True)
         faults = _unpack_catalogs(folder, manifest, places)
         for _ in _fill(folder, manifest, places, damaged):
             shards += 1
@@ -107,12 +114,13 @@ def restore_backup(
         restored = _verified(
             Restored(manifest, shards, damaged, [], [], []), folder, places, faults
         )
-        pause_restored_store(places.values())
-        for place in places.values():
+        _keep_only(targets, move_progress)
+        pause_restored_store(targets.kept.values())
+        for place in targets.kept.values():
             machine.sync_everything(place)
         # Surviving nodes of a cluster must never take the restored store for their own.
         store = os.urandom(16).hex() if as_new or manifest.is_cluster else manifest.store
-        _found(restored.manifest, places, store)
+        _found(restored.manifest, targets.kept, store)
     except (DriveUnavailable, OSError, apsw.Error) as error:
         if is_full(error):
             raise StartupError(
@@ -137,38 +145,15 @@ def _intact_manifest(folder: Path) -> tuple[BackupManifest, list[str]]:
         raise
 
 
-def _places(
-    folder: Path, manifest: BackupManifest, directories: Sequence[Path]
-) -> dict[SavedDrive, Path]:
-    """Assign a directory to each saved drive. Directories for drives that the backup lacks are optional and stay empty.
-
-    The backup of a cluster takes any number of directories.
-    """
-    layout = read_layout(manifest.holders(folder, CONTROL_FILE_NAME))
-    saved = len(manifest.drives)
-    total = saved + (0 if layout is None else len(_absent(layout, manifest.drives)))
-    if len({os.path.realpath(directory) for directory in directories}) != len(directories):
-        raise StartupError("a directory is listed twice", next_step="list each directory once")
-    if manifest.is_cluster:
-        return new_drives(manifest.drives[0], directories)
-    if not saved <= len(directories) <= total:
-        held = "" if saved == total else f" and holds {saved} of them"
-        needed = str(saved) if saved == total else f"at least {saved} and at most {total}"
-        raise StartupError(
-            "the backup is of a store with "
-            f"{counted(total, 'directory', 'directories')}{held}, but --to lists "
-            f"{len(directories)}",
-            next_step=f"pass {needed}, each empty and with its own --to; you can add more when you start the server",
-        )
-    # Folders are numbered by their position in the backup command, so the same list puts each drive back in its place.
-    by_number = {str(number): directory for number, directory in enumerate(directories, 1)}
-    if all(drive.folder in by_number for drive in manifest.drives):
-        return {drive: by_number[drive.folder] for drive in manifest.drives}
-    return dict(zip(manifest.drives, directories, strict=False))
-
-
-def _absent(layout: StoreLayout, drives: Collection[SavedDrive]) -> list[str]:
-    return layout.other_directories({drive.slot for drive in drives})
+def _keep_only(targets: Targets, progress: Callable[[int], None]) -> None:
+    """Remove the catalog drives that got no directory or that the backup lacks, so that the store does not miss them."""
+    files = {drive.drive_id: path for drive, path in (targets.kept | targets.staged).items()}
+    layout = read_layout(list(files.values()))
+    recorded = set(filter(is_catalog_drive, () if layout is None else layout.records))
+    if leaving := recorded - {drive.drive_id for drive in targets.kept}:
+        remove_catalog_drives(files, leaving, progress)
+    for directory in targets.staged.values():
+        shutil.rmtree(directory)
 
 
 def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
@@ -213,7 +198,7 @@ def _verified(
             f"every {CONTROL_FILE_NAME} in the backup is damaged",
             next_step="empty the directories, and restore another backup",
         )
-    warnings = _missing_parts(restored, folder, _absent(layout, places))
+    warnings = _missing_parts(restored, folder, layout.other_directories({d.slot for d in places}))
     if inspect_store_key(layout.control_file, directories).is_lost:
         warnings.append(
             f"the backup has no intact {STORE_KEY_FILE}: copy that file from another backup into {directories[0]}, "
@@ -221,6 +206,7 @@ def _verified(
         )
     drives = {drive.drive_id: directory for drive, directory in places.items()}
     databases = check_databases(layout, drives)
+    _require_sole_catalog(folder, layout, databases)
     is_minority = repair_control(drives, databases)
     damaged = _damaged_files(folder, manifest, databases, faults)
     # A fault of the packs can be in a column without a checksum, which only a majority of intact replicas would correct.
@@ -258,6 +244,15 @@ def _verified(
         replica_warnings=damaged
         + [one for one in manifest.problems or () if one.startswith(DAMAGED_SHARD)],
     )
+
+
+def _require_sole_catalog(folder: Path, layout: StoreLayout, databases: DatabaseCheck) -> None:
+    ring = layout.metadata
+    if ring is not None and ring.width == 1 and ring.members[0].drive not in databases.applied:
+        raise StartupError(
+            f"the only current catalog in {folder} is missing or cannot be read",
+            next_step="empty the directories, and restore another backup",
+        )
 
 
 def _missing_parts(restored: Restored, folder: Path, absent: Sequence[str]) -> list[str]:
@@ -361,9 +356,16 @@ def _restore_shard(source: Path, directory: Path, shard_id: ShardId) -> None:
 
 def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:
     """Write the drive identities and clean-shutdown marks that make the directories a store."""
-    paths = tuple(str(directory.absolute()) for directory in places.values())
+    paths = {str(path.absolute()): is_catalog_drive(d.drive_id) for d, path in places.items()}
+    data = tuple(path for path, is_catalog in paths.items() if not is_catalog)
+    catalog = tuple(path for path, is_catalog in paths.items() if is_catalog)
     for drive, directory in places.items():
         replace_identity(directory, manifest.identity(drive, store))
-        write_mark(
-            directory, StoreMark(drive.drive_id, manifest.run, is_closed=True, directories=paths)
+        mark = StoreMark(
+            drive.drive_id,
+            manifest.run,
+            is_closed=True,
+            directories=data,
+            catalog_directories=catalog,
         )
+        write_mark(directory, mark)

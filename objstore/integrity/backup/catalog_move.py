@@ -1,0 +1,91 @@
+"""Removal of catalog drives from a restored store, before it gets its identities.
+
+This is `drive retire` without a server: the coordinator copies each partition to the drives that stay. An interruption leaves
+directories that are no store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+from objstore.cluster.control.keys import DRIVE_TWINS
+from objstore.cluster.control.replicated_store import ReplicatedControlStore
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.drive_marks import RETIRED, write_mark
+from objstore.cluster.drive_records import DRIVES, records_in
+from objstore.drives.local_catalog import NodeReplicas
+from objstore.metadata.replicas.local_coordinator import TICK_S, LocalCoordinator
+from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
+from objstore.model.names import DriveId
+from objstore.model.startup import StartupError
+from objstore.tasks import background
+
+__all__ = ["remove_catalog_drives"]
+
+_NO_PROGRESS_S: Final = 120.0
+
+
+def remove_catalog_drives(
+    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: Callable[[int], None]
+) -> None:
+    """Move the replicas off the drives in `leaving`, and forget those. Blocks. Raises `StartupError`.
+
+    `files` has the directory of each restored drive. A drive that the backup lacks can be leaving too. `show` gets
+    the number of partitions that have yet to move.
+    """
+    try:
+        with ThreadPoolExecutor(1) as thread:  # The caller may be running an event loop.
+            thread.submit(asyncio.run, _remove(files, leaving, show)).result()
+    except ObjstoreError as error:
+        raise StartupError(
+            f"the catalog cannot be moved off the backup's catalog drives: {error}",
+            next_step="empty the directories, and restore with one --catalog-dir for each catalog drive",
+        ) from error
+
+
+async def _remove(
+    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: Callable[[int], None]
+) -> None:
+    paths = {str(drive): directory / CONTROL_FILE_NAME for drive, directory in files.items()}
+    async with ReplicatedControlStore(paths, on_fatal=lambda _error: None) as control:
+        for drive in leaving:
+            await write_mark(control, drive, RETIRED)
+        node = records_in(await control.list(DRIVES))[next(iter(files))].node
+        replicas = NodeReplicas(control, node=node)
+        try:
+            await replicas.place([drive for drive in files if drive not in leaving])
+            for drive, directory in files.items():
+                if store := replicas.open_file(directory, drive, is_new=False):
+                    replicas.coordinator.add(store)
+            await replicas.coordinator.open()
+            async with background(replicas.coordinator.run):
+                await _await_alignment(replicas.coordinator, show)
+            await replicas.assign_control_votes(control)
+        finally:
+            await replicas.close()
+        for drive in leaving:
+            await control.delete(DRIVES + drive)
+            await control.delete(DRIVE_TWINS + drive)
+            await write_mark(control, drive, "")
+
+
+async def _await_alignment(coordinator: LocalCoordinator, show: Callable[[int], None]) -> None:
+    """Wait until each partition has the replicas of the ring."""
+    progress, progress_at = (0, 0), monotonic()
+    while left := len(coordinator.unaligned()):
+        show(left)
+        for store in coordinator.stores:
+            if fault := coordinator.fault_of(store.replica):
+                raise DriveUnavailable(str(fault), drive=str(store.path.parent))
+            if store.is_full:
+                raise StorageFull("not enough free space", drive=str(store.path.parent))
+        if progress != (now := (left, coordinator.statistics().image_rows)):
+            progress, progress_at = now, monotonic()
+        elif monotonic() - progress_at > _NO_PROGRESS_S:
+            raise DriveUnavailable("some partitions cannot be copied", partitions=left)
+        await asyncio.sleep(TICK_S)
