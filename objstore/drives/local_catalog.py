@@ -80,7 +80,8 @@ class NodeReplicas(ReplicaStores):
                 )
             )
         }
-        await self._bootstrap(data_dirs, stores)
+        is_new = all(data_dir.drive_id in fresh for data_dir in data_dirs)
+        await self._bootstrap(data_dirs, stores, is_new=is_new)
         for store in stores.values():
             self.coordinator.add(store)
         await self.coordinator.open()
@@ -142,12 +143,16 @@ class NodeReplicas(ReplicaStores):
         await super().close()
 
     async def _bootstrap(
-        self, data_dirs: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
+        self,
+        data_dirs: Sequence[DataDirectory],
+        stores: dict[DriveId, ReplicaStore],
+        *,
+        is_new: bool,
     ) -> None:
         """Create the initial replicas of all catalog partitions, unless that was done before.
 
         When an unreplicated catalog becomes replicated, the drive that already holds a partition starts as its only voter.
-        A single replica always starts on the first drive, which cannot be missing when an interrupted conversion is resumed.
+        A single replica starts on the first drive, which cannot be missing when an interrupted conversion is resumed.
         """
         if await self._control.get(FOUNDED) is not None:
             return
@@ -157,7 +162,7 @@ class NodeReplicas(ReplicaStores):
             for partition in map(PartitionId, range(METADATA_PARTITIONS))
             if ring is not None
         }
-        if self.sole_drive is not None:
+        if self.sole_drive is not None and not is_new:
             initial = dict.fromkeys(initial, Membership((ReplicaId(data_dirs[0].drive_id),)))
         for data_dir in data_dirs:
             store = stores.get(data_dir.drive_id)
