@@ -8,17 +8,15 @@ continue.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import TypeAlias
 
 import apsw
 
 from objstore.consensus import Entry, EntryKind
+from objstore.metadata.replicas.backlog import ApplyBacklog
 from objstore.metadata.replicas.log import ReplicaLog
-from objstore.metadata.replicas.partition import (
-    PartitionReplica,
-    is_cluster_entry,
-    read_entry,
-)
+from objstore.metadata.replicas.partition import DecodedEntry, PartitionReplica, is_cluster_entry
 from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.row_buffer import InlineIds
@@ -71,9 +69,27 @@ class EntryApplier:
         self.poisoned: set[CommandPosition] = set()
         """The commands that failed with `PoisonError`. When the transaction is retried, they are rejected without being run."""
 
-    def apply(self, replica: PartitionReplica) -> None:
-        """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""
-        entries = replica.behind
+    def apply(self, backlog: ApplyBacklog) -> list[PartitionReplica]:
+        """Apply the entries of the replicas that `backlog` has chosen, and return the replicas that have applied any.
+
+        Followers stop early on a slow drive. After `PoisonError` or `DamagedError`, the caller must roll back.
+        """
+        pace, has_follower = backlog.pace, False
+        with pace:
+            for replica in backlog.applying.values():
+                replica.applied_count = replica.applied_commands = 0
+                needs_all = backlog.needs_all(replica)
+                while replica.applied_count < len(replica.behind):
+                    if not needs_all and has_follower and not pace.allows_more:
+                        break
+                    has_follower |= not needs_all
+                    self._apply_group(replica, inf if needs_all else pace.group_commands)
+                replica.limit_compaction()
+        applied = [replica for replica in backlog.applying.values() if replica.applied_count]
+        pace.count(sum(replica.applied_commands for replica in applied))
+        return applied
+
+    def _apply_group(self, replica: PartitionReplica, commands_min: float) -> None:
         try:
             applier = replica.applier = replica.applier or Applier(
                 self._connection,
@@ -82,21 +98,29 @@ class EntryApplier:
                 is_replicated=True,
                 permit=self._permit,
             )
-            decoded = {e.index: read_entry(e) for e in entries if e.kind is EntryKind.COMMAND}
-            applier.read_ahead([command for batch, _ in decoded.values() for command in batch])
-            for entry in entries:
-                if entry.kind is EntryKind.COMMAND:
-                    self._apply_commands(replica, applier, entry, *decoded[entry.index])
-                elif entry.kind is EntryKind.MEMBERSHIP:
-                    check(isinstance(entry.payload, bytes), "a membership is not encoded")
-                    self._log.set_membership(replica.partition, bytes(entry.payload))  # type: ignore[call-overload]  # checked
-                applier.state.applied = entry.index
-                if replica.log.config.is_hash_point(entry.index):
-                    self.hashes.append((replica, entry.index, applier.state.state_hash))
-            applier.state.epoch = max(applier.state.epoch, entries[-1].epoch)
+            group = replica.group_at(replica.applied_count, commands_min)
+            commands = [command for _, batch, _ in group for command in batch]
+            applier.read_ahead(commands)
+            self._apply_entries(replica, applier, group)
             applier.flush()
         except Corrupt as error:
             raise DamagedError(replica.partition, error) from error
+        replica.applied_count += len(group)
+        replica.applied_commands += len(commands)
+
+    def _apply_entries(
+        self, replica: PartitionReplica, applier: Applier, group: Sequence[DecodedEntry]
+    ) -> None:
+        for entry, commands, at in group:
+            if entry.kind is EntryKind.COMMAND:
+                self._apply_commands(replica, applier, entry, commands, at)
+            elif entry.kind is EntryKind.MEMBERSHIP:
+                check(isinstance(entry.payload, bytes), "a membership is not encoded")
+                self._log.set_membership(replica.partition, bytes(entry.payload))  # type: ignore[call-overload]  # checked
+            applier.state.applied = entry.index
+            if replica.log.config.is_hash_point(entry.index):
+                self.hashes.append((replica, entry.index, applier.state.state_hash))
+        applier.state.epoch = max(applier.state.epoch, group[-1][0].epoch)
 
     def _apply_commands(
         self,

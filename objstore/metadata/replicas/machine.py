@@ -11,7 +11,7 @@ Three optimizations go beyond the contract and are safe:
 
 * A leader sends appends before its own COMMIT, unless the `Ready` carries a vote, a truncation or an image. Its own copy counts
   toward the quorum only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch
-  again.
+  again. Appends also wait if the `Ready` has committed entries: a follower must not serve a read of those before the leader can.
 * A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in a backlog
   (`PartitionReplica.behind`) until there are enough for one larger transaction or the file is idle, so rows that every entry
   changes are written once. A replica applies everything before it leads or sends a replica image.
@@ -63,6 +63,7 @@ from objstore.metadata.replicas.events import (
 from objstore.metadata.replicas.history import LogHistory
 from objstore.metadata.replicas.image_installer import ImageInstaller
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
+from objstore.metadata.replicas.pace import GROUP_COMMANDS, ApplyPace
 from objstore.metadata.replicas.partition import (
     PartitionReplica,
     Pending,
@@ -115,7 +116,7 @@ class ReplicaMachine:
         self._bootstraps: list[Bootstrap] = []
         self._staging: list[Stage] = []
         self._readies: list[tuple[PartitionReplica, Ready]] = []
-        self.backlog = ApplyBacklog(replica)
+        self.backlog = ApplyBacklog(replica, ApplyPace(connection))
         self._unannounced: dict[PartitionId, PartitionReplica] = {}
         """The leader replicas whose commit index has advanced. They send it to their followers when the writer is next idle."""
         self.read_at = Instant(0)
@@ -193,15 +194,19 @@ class ReplicaMachine:
 
     # --- one round
 
+    def prepare(self, now: Instant) -> None:
+        """Do the first step of `work`, which outputs the messages that need not wait for the transaction."""
+        if not self._readies:
+            self._propose(now)
+            self._collect()
+
     def work(self, now: Instant) -> bool:
         """Do the pending work of all replicas in one transaction: propose, persist, apply and send. Return False if idle.
 
         Raises `apsw.FullError` if the drive is full. Nothing was written then, and the next call retries the same work. After any
         other `apsw.Error` the outcome is unknown, and the file must not be used again.
         """
-        if not self._readies:
-            self._propose(now)
-            self._collect()
+        self.prepare(now)
         self.backlog.choose_due(self._readies)
         if not (self._readies or self._bootstraps or self._staging or self.backlog.applying):
             return False
@@ -264,13 +269,15 @@ class ReplicaMachine:
                 replica.log.first_followers = self._outlet.first_followers(
                     partition, membership.voters
                 )
-            commands: Any = tuple(item.command for item in batch)
-            index = replica.log.propose([encode_commands(commands, stamp)], now)
-            if isinstance(index, int):
-                replica.pending[index] = Pending(replica.log.epoch, [p.ticket for p in batch])
-                self._mark_dirty(replica)
-            else:
-                self._reject(batch, index)
+            for start in range(0, len(batch), GROUP_COMMANDS):  # A follower cannot split an entry.
+                part = batch[start : start + GROUP_COMMANDS]
+                commands: Any = tuple(item.command for item in part)
+                index = replica.log.propose([encode_commands(commands, stamp)], now)
+                if isinstance(index, int):
+                    replica.pending[index] = Pending(replica.log.epoch, [p.ticket for p in part])
+                    self._mark_dirty(replica)
+                else:
+                    self._reject(part, index)
 
     def _collect(self) -> None:
         dirty, self._dirty = self._dirty, {}
@@ -288,7 +295,7 @@ class ReplicaMachine:
                     self.settled.withdraw(partition)
                 self.backlog.record_ready(replica, ready)
                 self._readies.append((replica, ready))
-                if ready.may_send_appends_early:
+                if ready.may_send_appends_early and not ready.committed:
                     for message in ready.messages:
                         if isinstance(message, AppendRequest):
                             self._outlet.send(partition, message)
@@ -330,8 +337,7 @@ class ReplicaMachine:
                 self.installer.install(replica.partition, ready.image)
                 replica.applier = None
         self._log.persist_all((replica.partition, ready) for replica, ready in self._readies)
-        for replica in self.backlog.applying.values():
-            self._applier.apply(replica)
+        for replica in self._applier.apply(self.backlog) if self.backlog.applying else ():
             if replica.is_compaction_due:
                 self.history.compact(replica, now)
         # Stage after installing, so that a new transfer cannot overwrite an image that is about to be installed.
@@ -347,22 +353,22 @@ class ReplicaMachine:
     def _finish(self, now: Instant) -> None:
         """Deliver command results, send consensus messages and advance the partition logs. Runs after the COMMIT."""
         readies, self._readies = self._readies, []
-        applied, self.backlog.applying = self.backlog.applying, {}
+        applied = self.backlog.record_applied()
         bootstraps, self._bootstraps = self._bootstraps, []
         staging, self._staging = self._staging, []
         results, self._applier.results = self._applier.results, []
         for ticket, answer in results:
             self._outlet.answer(ticket, answer)
-        for replica in applied.values():
-            self.backlog.record_applied(replica)
         for found in bootstraps:
             found.done()
         for stage in staging:
             self.installer.confirm(stage, now)
         for replica, ready in readies:
             self._finish_ready(replica, ready, now)
-        for replica in applied.values():
+        for replica in applied:
             self.settled.update(replica)
+        for reply in self.backlog.release_replies():
+            self._outlet.send(*reply)
         self._compare_hashes()
         for replica, _ in readies:
             if replica.log.is_diverged:
@@ -370,9 +376,10 @@ class ReplicaMachine:
 
     def _finish_ready(self, replica: PartitionReplica, ready: Ready, now: Instant) -> None:
         partition, log = replica.partition, replica.log
-        is_sent = ready.may_send_appends_early
+        is_early = ready.may_send_appends_early and not ready.committed
         for message in ready.messages:
-            if not (is_sent and isinstance(message, AppendRequest)):
+            is_sent = is_early and isinstance(message, AppendRequest)
+            if not (is_sent or self.backlog.throttle.withholds(partition, message)):
                 self._outlet.send(partition, message)
         log.advance(ready)
         if ready.committed and log.role is Role.LEADER:

@@ -7,12 +7,14 @@ larger steps.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
 from objstore.consensus import (
     Entry,
+    EntryKind,
     Epoch,
     LogConfig,
     Membership,
@@ -23,13 +25,16 @@ from objstore.consensus import (
 from objstore.consensus.messages import payload_size
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.state_machine.commands import AnyCommand, Command
+from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
+    "DecodedEntry",
     "PartitionReplica",
     "Pending",
+    "commands_in",
     "encode_commands",
     "is_cluster_entry",
     "log_config",
@@ -51,6 +56,7 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 
 
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
+_NO_COMMANDS: Final = ((), Instant(0))
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
 """The backlog size at which a follower applies its committed log entries. Followers delay applying so that they can batch.
@@ -128,6 +134,18 @@ def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
     return commands, max(command.at for command in commands)
 
 
+def commands_in(entry: Entry) -> int:
+    """Count the commands of a log entry, which can mean decoding it. Damage is reported only when the entry is applied."""
+    try:
+        return len(read_entry(entry)[0]) if entry.kind is EntryKind.COMMAND else 0
+    except ObjstoreError:
+        return 0
+
+
+DecodedEntry: TypeAlias = tuple[Entry, tuple[Command, ...], Instant]
+"""A log entry with its commands, if any, and their timestamp."""
+
+
 class Pending(NamedTuple):
     """A log entry that was proposed but is not applied yet. `tickets` identifies the waiting caller of each of its commands."""
 
@@ -152,6 +170,9 @@ class PartitionReplica:
     behind: list[Entry] = field(default_factory=list)
     """The log entries that are known to be committed, but that this replica has not applied to the catalog tables yet."""
     behind_bytes: int = 0
+    applied_count: int = 0
+    """The number of entries at the start of `behind` that the open transaction has applied."""
+    applied_commands: int = 0
     compact_to: int = 0
     """The index of the last entry that compaction may delete from the on-disk log. Only applied entries are deleted."""
     compactions: int = 0
@@ -171,12 +192,31 @@ class PartitionReplica:
         if ready.entries:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
 
+    def group_at(self, start: int, commands_min: float) -> list[DecodedEntry]:
+        """Decode entries from the position `start` of `behind`, until they have `commands_min` commands. Raises `Corrupt`."""
+        group: list[DecodedEntry] = []
+        for entry in islice(self.behind, start, None):
+            commands, at = read_entry(entry) if entry.kind is EntryKind.COMMAND else _NO_COMMANDS
+            group.append((entry, commands, at))
+            if (commands_min := commands_min - len(commands)) <= 0:
+                break
+        return group
+
+    def limit_compaction(self) -> None:
+        """Keep the entries that the open transaction has not applied from being compacted."""
+        if 0 < self.applied_count < len(self.behind):
+            self.compact_to = min(self.compact_to, self.behind[self.applied_count - 1].index)
+
     def note_applied(self) -> None:
-        """Clear the backlog of committed log entries and their pending proposals. Call this after their results are delivered."""
-        for entry in self.behind:
+        """Remove the applied entries from the backlog, with their proposals. Call this after their results are delivered."""
+        applied, self.behind = self.behind[: self.applied_count], self.behind[self.applied_count :]
+        self.applied_count = self.applied_commands = 0
+        for entry in applied:
             self.pending.pop(entry.index, None)
-        self.behind = []
-        self.behind_bytes = 0
+        if self.behind:
+            self.behind_bytes -= sum(payload_size(entry.payload) for entry in applied)
+        else:
+            self.behind_bytes = 0
         if self.is_compaction_due:
             self.compact_to = self.compactions = self.added_bytes = 0
 

@@ -42,6 +42,7 @@ from objstore.metadata.replicas.events import (
 from objstore.metadata.replicas.image_sender import ImageSender
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.replicas.prefetch import Prefetcher
 from objstore.metadata.replicas.queues import EventQueue, PendingCommands
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
@@ -123,6 +124,7 @@ class ReplicaStore:
             self._connection, self.stats, self._ballast, FreePages(self._connection, path)
         )
         self._machine = ReplicaMachine(self._connection, replica, self, permit)
+        self._prefetcher = Prefetcher(self._connection, self._machine.backlog)
         self.promises = self._machine.promises
         """For each partition, the latest vote (epoch, leader) that this store's replica has cast. Any thread may read this."""
         self.settled = self._machine.settled
@@ -426,10 +428,14 @@ class ReplicaStore:
                     machine.take(event, now)
             machine.handle_timers(now)
             self._work(now)
+            if self._prefetcher.is_due:
+                self._prefetcher.advance(self._has_events)
+                self._work(_now())
             if self.busy_since > self._cleaned_at + CLEANUP_S:
                 self._clean_up()
             self.copies.advance()
             self._wal.checkpoint_if_due(self._has_events)
+            machine.backlog.pace.write_s = self._wal.page_s
             self.busy_since = None
             if (pause_s := self.copies.pause_s) and any(type(e) is Proposal for e in events):
                 sleep(pause_s)
@@ -446,6 +452,8 @@ class ReplicaStore:
         while more and self._failure is None:
             started = perf_counter()
             try:
+                self._machine.prepare(now)
+                self._flush_messages()
                 more = self._machine.work(now)
             except apsw.FullError:
                 self._wait_for_space()
@@ -511,13 +519,13 @@ class ReplicaStore:
     def _wait(self) -> list[Event] | None:
         """Wait for the next event, and run maintenance while idle.
 
-        Return an empty list if a timer is due, or None on shutdown.
+        Return an empty list if a timer or prefetching is due, or None on shutdown.
         """
         machine, idle_since = self._machine, monotonic()
         while True:
             deadline = machine.next_deadline()
             timeout = None if deadline is None else max(0.0, (deadline - _now()) / 1000)
-            if self._is_cleanup_due:
+            if self._is_cleanup_due or self._prefetcher.is_due:
                 timeout = 0.0
             elif machine.has_idle_work:
                 pause_s = IDLE_S if machine.has_readers(_now()) else UNREAD_IDLE_S
@@ -530,7 +538,7 @@ class ReplicaStore:
                     self._queue.get(timeout=timeout) if timeout != 0.0 else self._queue.get_nowait()
                 )
             except Empty:
-                if deadline is not None and _now() >= deadline:
+                if self._prefetcher.is_due or (deadline is not None and _now() >= deadline):
                     return []
                 self._run_maintenance(monotonic() - idle_since)
                 continue

@@ -7,7 +7,7 @@ applied index and the rolling hash of all results are updated. The error of a re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, TypeAlias
 
 import apsw
@@ -32,7 +32,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId
 
-__all__ = ["COMMAND_FAULTS", "REJECTIONS", "Answer", "Applier"]
+__all__ = ["COMMAND_FAULTS", "REJECTIONS", "Answer", "Applier", "keys_of"]
 
 Answer: TypeAlias = CommandResult | ObjstoreError
 
@@ -69,13 +69,7 @@ class Applier:
 
     def read_ahead(self, commands: Sequence[Command]) -> None:
         """Prefetch the rows that a batch of commands will read, as an optimization."""
-        keys: dict[BucketId, list[ObjectKey]] = {}
-        for command in commands:
-            if type(command) is PutVersion:
-                keys.setdefault(command.bucket_id, []).append(command.version.key)
-            elif type(command) is DeleteKey:
-                keys.setdefault(command.bucket_id, []).append(command.key)
-        for bucket_id, bucket_keys in keys.items():
+        for bucket_id, bucket_keys in keys_of(commands).items():
             bucket = self.state.bucket(bucket_id)
             if bucket is not None:
                 self.state.read_ahead(bucket, bucket_keys)
@@ -113,6 +107,17 @@ class Applier:
         """Write everything that is buffered. This is the last step before COMMIT."""
         self._results.flush()
         self.state.flush()
+
+
+def keys_of(commands: Iterable[Command]) -> dict[BucketId, list[ObjectKey]]:
+    """Return the keys that commands put or delete, by bucket."""
+    keys: dict[BucketId, list[ObjectKey]] = {}
+    for command in commands:
+        if type(command) is PutVersion:
+            keys.setdefault(command.bucket_id, []).append(command.version.key)
+        elif type(command) is DeleteKey:
+            keys.setdefault(command.bucket_id, []).append(command.key)
+    return keys
 
 
 def _result_of(outcome: Outcome) -> Answer:

@@ -33,6 +33,8 @@ class CheckpointSize:
         self._unchanged = 0.0
         self.load = 0.0
         self.limit = FIRST_LIMIT
+        self.page_s = 0.0
+        """The time for a page at a random place, in the last checkpoint that was large enough to tell."""
         self._postponed_to = 0.0
 
     @property
@@ -55,6 +57,8 @@ class CheckpointSize:
         """Record a checkpoint that has written this share of the load. If a reader blocked it, the next one is postponed."""
         written = self.load * share
         self.load -= written
+        if written >= self.limit / 2:
+            self.page_s = seconds / written
         if written and seconds > PAUSE_S:
             self.limit = max(LIMIT_MIN, min(self.limit, written * PAUSE_S / seconds))
         elif written >= self.limit / 2:

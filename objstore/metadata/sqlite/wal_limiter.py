@@ -122,6 +122,11 @@ class WalLimiter:
         return self._ballast.wait_s if self.is_empty else max(IDLE_S, self._slow_idle_s)
 
     @property
+    def page_s(self) -> float:
+        """The measured time that a checkpoint needs for a page at a random place; 0 if unknown."""
+        return self._size.page_s
+
+    @property
     def growth_bytes(self) -> int:
         """The most that a checkpoint can grow the database file: the WAL's size minus the file's free pages. Can be negative."""
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
