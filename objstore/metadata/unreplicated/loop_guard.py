@@ -6,7 +6,6 @@ drive. The thread then repeats it, and applies the following batches too, until 
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -31,7 +30,6 @@ class LoopGuard:
     def __init__(self, connection: apsw.Connection, directory: Path) -> None:
         self._set_handler = connection.set_progress_handler
         self._waits = ReadWaits(directory)
-        self._must_stop = partial(self._waits.exceeds, INTERRUPT_S)
         self.thread_batches = 0
         """How many more batches the thread applies, if none of them waits."""
 
@@ -52,3 +50,6 @@ class LoopGuard:
             self.thread_batches = CACHED_BATCHES
         elif self.thread_batches:
             self.thread_batches -= 1
+
+    def _must_stop(self) -> bool:
+        return self._waits.exceeds(INTERRUPT_S)

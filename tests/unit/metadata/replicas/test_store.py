@@ -9,11 +9,13 @@ import tracemalloc
 from collections import Counter
 from contextlib import closing
 from functools import partial
+from itertools import count
 from time import monotonic, sleep
 
 import apsw
 import pytest
 
+from objstore import machine
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
@@ -21,6 +23,7 @@ from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
+from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import OpenShard
@@ -218,6 +221,54 @@ def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, set_timeouts):
         run(tmp_path, scenario, vfs="faulty")
     finally:
         release.set()
+
+
+def test_leader_whose_long_commit_makes_progress_keeps_leading_and_its_commands(
+    tmp_path, drive, set_timeouts, monkeypatch
+):
+    """The commit outlasts the limits for a stall and for a command. Each poll finds that a further read has returned."""
+    release, polls = threading.Event(), count()
+    monkeypatch.setattr(machine, "completed_transfers", lambda _thread: next(polls))
+
+    async def scenario(group, client):
+        leader = group.keeper.at(PARTITION)
+        drive.hanging[leader.replica] = release
+        began = monotonic()
+        write = leader.submit(PARTITION, client.kit.put(b"key", b"x"))
+        set_timeouts(stall_s=0.001)
+        await until(lambda: leader._progress.excused_s > 5 * TICK_S)
+        leader.fail_waiting(since=began + TICK_S)
+        assert not write.done()
+        assert group.keeper.at(PARTITION) is leader
+        set_timeouts(stall_s=20.0)
+        release.set()
+        await write
+
+    try:
+        run(tmp_path, scenario, vfs="faulty")
+    finally:
+        release.set()
+
+
+def test_leader_sends_an_entry_before_its_own_sync(tmp_path):
+    """On hard disks, a write would otherwise wait for two syncs in sequence."""
+
+    async def scenario(group, client):
+        leader, is_stored = group.keeper.at(PARTITION), []
+        send, connection = leader._transport.send, leader._connection
+
+        def watch(target, messages):
+            for partition, message in messages:
+                if threading.current_thread() is leader._thread and partition == PARTITION:
+                    end = log_ends(connection, PARTITION)[PARTITION].entry
+                    is_stored.extend(e.index <= end for e in getattr(message, "entries", ()))
+            send(target, messages)
+
+        leader._transport.send = watch
+        await client.put(b"key", b"x")
+        assert False in is_stored
+
+    run(tmp_path, scenario)
 
 
 def test_stalled_leader_is_not_replaced_if_the_previous_leader_also_stalled_recently(

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from contextlib import closing
+from hashlib import sha1
 from itertools import count
 
+import apsw
 import pytest
 
-from objstore.metadata.sqlite import wal_limiter
-from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite import checkpointer, wal_limiter
+from objstore.metadata.sqlite.checkpoint_size import FIRST_LIMIT, PAUSE_S, CheckpointSize
+from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.wal_limiter import CHECKPOINT_BYTES, CHECKPOINT_STEP_BYTES, WalLimiter
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
@@ -101,3 +104,108 @@ def test_idle_checkpoints_are_rarer_on_a_drive_where_they_take_long(
     wal.maintain(lambda: False)
     write(connection, 2, 100)
     assert wal.wait_s == pytest.approx(wait_s)
+
+
+class SeekingDrive(apsw.VFS):
+    """Counts the scattered writes of the write connection's checkpoints, and keeps a clock that only those advance."""
+
+    def __init__(self):
+        self.seek_s = self.now = 0.0
+        self.seeks = []
+        """The number of seeks of each checkpoint."""
+        super().__init__("seeking", "")
+
+    def xOpen(self, name, flags):  # noqa: N802 - the name of APSW
+        kind = SeekingFile if flags[0] & apsw.SQLITE_OPEN_MAIN_DB else apsw.VFSFile
+        file = kind("", name, flags)
+        if kind is SeekingFile:
+            file.drive, file.end, file.seeks_count = self, 0, 0
+        return file
+
+
+class SeekingFile(apsw.VFSFile):
+    def xWrite(self, data, offset):  # noqa: N802 - the name of APSW
+        self.seeks_count += offset != self.end
+        self.end = offset + len(data)
+        super().xWrite(data, offset)
+
+    def xSync(self, _flags):  # noqa: N802 - the name of APSW
+        self.drive.seeks.append(self.seeks_count)
+        self.drive.now += self.seeks_count * self.drive.seek_s
+        self.seeks_count = 0
+
+
+class Uploads:
+    """A table of hashed keys that is many times as large as the writer's cache."""
+
+    def __init__(self, path, connection, drive):
+        self.connection, self.drive, self.numbers = connection, drive, count()
+        connection.pragma("synchronous", "NORMAL")
+        connection.pragma("cache_size", 50)
+        connection.execute("CREATE TABLE hashed (key PRIMARY KEY, record) WITHOUT ROWID")
+        self.insert(30_000)
+        connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        connection.status(apsw.SQLITE_DBSTATUS_CACHE_MISS, reset=True)
+        drive.seeks.clear()
+        free_pages = FreePages(connection, path)
+        self.wal = WalLimiter(connection, CatalogStats(), BallastFile(path, 0), free_pages)
+
+    def insert(self, keys_count):
+        numbers = (b"%d" % next(self.numbers) for _ in range(keys_count))
+        keys = [(sha1(number, usedforsecurity=False).digest(),) for number in numbers]
+        with self.connection:
+            self.connection.executemany("INSERT INTO hashed VALUES (?, zeroblob(300))", keys)
+
+    def run(self, commits_count):
+        for _ in range(commits_count):
+            self.insert(16)
+            self.wal.checkpoint_if_due(lambda: True)
+            self.wal._collect()  # waits for the background
+
+
+@pytest.fixture
+def uploads(path, monkeypatch):
+    drive = SeekingDrive()
+    monkeypatch.setattr(wal_limiter, "monotonic", lambda: drive.now)
+    monkeypatch.setattr(checkpointer, "monotonic", count(0.0, 2 * PAUSE_S).__next__)
+    with closing(open_catalog_writer(path, vfs="seeking")) as connection:
+        uploads = Uploads(path, connection, drive)
+        with closing(uploads.wal):
+            yield uploads
+    drive.unregister()
+
+
+@pytest.mark.parametrize("seek_s", [0.0025, 0.005])
+def test_checkpoints_on_a_hard_disk_are_short_from_the_first_one(uploads, seek_s):
+    uploads.drive.seek_s = seek_s
+    uploads.run(100)
+    first, *others = uploads.drive.seeks
+    assert first * seek_s < 2.5 * PAUSE_S
+    assert PAUSE_S / 2 < max(others) * seek_s < 2 * PAUSE_S
+
+
+def test_checkpoints_on_a_fast_drive_soon_have_their_full_size(uploads):
+    uploads.drive.seek_s = 0.00002
+    uploads.run(100)
+    uploads.drive.seeks.clear()
+    uploads.run(100)
+    assert len(uploads.drive.seeks) == 1
+
+
+def test_commits_do_not_wait_for_the_pages_that_a_long_read_has_held_back(path, uploads):
+    uploads.drive.seek_s = 0.0025
+    with closing(open_catalog_reader(path)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM hashed LIMIT 1").fetchall()
+        uploads.run(60)
+    uploads.run(20)
+    assert max(uploads.drive.seeks) < 2 * FIRST_LIMIT
+    assert uploads.connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)[0] < 1_000
+
+
+def test_small_checkpoints_do_not_raise_the_limit():
+    """They can be quick on any drive."""
+    size = CheckpointSize(4096)
+    size.add(read_count=10, written_count=20)
+    size.record(1.0, 0.0001)
+    assert size.limit == FIRST_LIMIT

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from hashlib import sha1
 from queue import SimpleQueue
 from types import SimpleNamespace
 
@@ -28,6 +29,7 @@ from objstore.metadata.state_machine.commands import (
     Written,
 )
 from objstore.metadata.state_machine.due import UPLOAD
+from objstore.metadata.unreplicated import loop_guard
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.metadata.unreplicated.writer import CatalogWriter
@@ -494,3 +496,50 @@ def test_all_checkpoints_run_in_the_background_if_writes_pause_long_enough_for_e
         assert not waited
 
     assert run(tmp_path, scenario) == []
+
+
+class WaitingReads:
+    """Stands in for the kernel's account of waits: every page that SQLite reads takes a seek while `is_cold`."""
+
+    def __init__(self, connection):
+        self.connection, self.is_cold, self.before, self.loop_reads = connection, False, 0, 0
+
+    def _reads(self):
+        return self.connection.status(apsw.SQLITE_DBSTATUS_CACHE_MISS)[0]
+
+    def start(self):
+        self.before = self._reads()
+
+    def exceeds(self, limit_s):
+        reads = self.is_cold * (self._reads() - self.before)
+        if threading.current_thread() is threading.main_thread():
+            self.loop_reads = max(self.loop_reads, reads)
+        return reads * 0.007 > limit_s
+
+
+@pytest.mark.parametrize("is_dedicated", [False, True])
+def test_batch_that_needs_seeks_leaves_the_event_loop_after_a_few(
+    tmp_path, monkeypatch, is_dedicated
+):
+    monkeypatch.setattr(log_driver, "IDLE_S", 3600.0)
+    monkeypatch.setattr(loop_guard, "CACHED_BATCHES", 4)
+    keys = [
+        sha1(b"%d" % number, usedforsecurity=False).hexdigest().encode() for number in range(3_000)
+    ]
+
+    async def scenario(writer, kit):
+        waits = WaitingReads(writer._connection)
+        writer._guard._waits = waits
+        await asyncio.gather(*(writer.submit(PARTITION, kit.put(key, key)) for key in keys))
+        assert not writer._guard.thread_batches
+        await writer.between_batches(lambda connection: connection.release_memory())
+        waits.is_cold = True
+        deletes = [writer.submit(PARTITION, kit.delete(key)) for key in keys[:200]]
+        assert all(deleted.found for deleted in await asyncio.gather(*deletes))
+        assert 0 < waits.loop_reads < 20
+        waits.is_cold = False
+        for key in keys[:4]:
+            assert not (await writer.submit(PARTITION, kit.delete(key))).found
+        assert not writer._guard.thread_batches
+
+    assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
