@@ -17,6 +17,7 @@ from objstore.admin.store import Drive, StoreView
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
 from objstore.drives.space_meter import FileBytes, Measurement, Space, SpaceMeter
 from objstore.metadata.catalog import Catalog
+from objstore.model.drive_roles import DATA_ROLE
 from objstore.model.errors import NoSuchBucket, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme, Usage
@@ -36,7 +37,7 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """Filesystem space of the online drives, and the contents of all buckets of all accounts."""
 
     size_bytes: int
-    """Raw size of the filesystems. Drives of one node that share a filesystem count once."""
+    """Raw size of the filesystems of the data drives. Drives of one node that share a filesystem count once."""
     free_bytes: int
     """Raw free space. Other programs that use the same filesystems reduce it too."""
     stored_bytes: int
@@ -53,6 +54,9 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """Free space after redundancy in the default storage class, by object size. Empty while a drive is offline or unmeasured."""
     breakdown: SpaceBreakdown | None = None
     """Where the space goes, and how much more fits. Older releases omit it."""
+    catalog_size_bytes: int = 0
+    """Raw size of the catalog drives."""
+    catalog_free_bytes: int = 0
 
 
 def usable_free(
@@ -120,7 +124,9 @@ class CapacityReader:
                 usages.append(usage)
             await asyncio.sleep(0)
         # In this order, trash that is purged meanwhile does not count twice.
-        drives = await asyncio.gather(*map(self._refreshed, await store.list_drives()))
+        listed = await asyncio.gather(*map(self._refreshed, await store.list_drives()))
+        drives = [one for one in listed if one.role == DATA_ROLE]
+        catalog = [one for one in listed if one.role != DATA_ROLE]
         space = await self.meter.total()
         logical_bytes = sum(usage.logical_bytes for usage in usages)
         usable, available = (
@@ -138,6 +144,8 @@ class CapacityReader:
             is_physical_partial=space.is_physical_partial,
             usable_free=usable,
             breakdown=self._breakdown(contents, space, available),
+            catalog_size_bytes=sum_filesystems({d.slot: d.size_bytes for d in catalog}, counts),
+            catalog_free_bytes=sum_filesystems({d.slot: d.free_bytes for d in catalog}, counts),
         )
 
     async def space(self) -> Space:

@@ -16,6 +16,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.rings import PlacementError
 from objstore.drives.inventory import KnownDrive
 from objstore.drives.mark_out import DriveMarkOutJob
+from objstore.model.drive_roles import DATA_ROLE, DriveRole
 from objstore.model.errors import InvalidArgument
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.placement import Ring
@@ -44,6 +45,7 @@ class RetirePlan(msgspec.Struct, frozen=True, kw_only=True):
     previous_scheme: str = ""
     rewrites_data: bool = False
     """The scheme changes, so the rebalancer rewrites existing objects."""
+    role: DriveRole = DATA_ROLE
 
 
 def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
@@ -54,7 +56,10 @@ def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
             raise InvalidArgument("A store with one or two directories cannot do without either.")
         await job.inventory.work()
         drive = _named(request.drive, job.inventory.all())
-        plan, mark = RetirePlan(drive_id=drive.drive_id, directory=drive.name), RETIRED
+        plan, mark = (
+            RetirePlan(drive_id=drive.drive_id, directory=drive.name, role=drive.role),
+            RETIRED,
+        )
         if not request.undo:
             before, after = await _checked_rings(job, drive)
             plan = msgspec.structs.replace(
@@ -87,11 +92,12 @@ def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
 
 async def _checked_rings(job: DriveMarkOutJob, drive: KnownDrive) -> tuple[Ring, Ring]:
     """Return the data rings with and without a drive. Raises `InvalidArgument` if the store cannot do without it."""
-    others = [one for one in job.inventory.all() if one.slot != drive.slot and one.mark != RETIRED]
+    data = [one for one in job.inventory.all() if one.role == DATA_ROLE]
+    others = [one for one in data if one.slot != drive.slot and one.mark != RETIRED]
     if not await FeatureGate(job.inventory.control).is_supported(DRIVE_TOLERANCE):
         cause = "a node runs an older version. Finish the upgrade first"
     elif all(one.address != drive.address for one in others):
-        cause = "it is the last drive of its node. Use `objstore-node cluster drain`, or `cluster remove` if the node is lost"
+        cause = "it is its node's last data drive. Use `objstore-node cluster drain`, or `cluster remove` if the node is lost"
     else:
         cause = "the other drives are too few to keep the redundancy. Add a drive first"
         with suppress(PlacementError):

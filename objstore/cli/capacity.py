@@ -21,6 +21,7 @@ __all__ = ["capacity", "parse_node"]
 
 _NODES_MAX: Final = 64
 _DRIVES_MAX: Final = 1024
+_CATALOG_DRIVES_MAX: Final = 16
 _EMPTY_MAX: Final = 0.05
 _DRIVES: Final = re.compile(r"(?:([0-9]{1,4})\s*x)?(.{0,40})", re.IGNORECASE | re.DOTALL)
 _HELP: Final = """Plan a store: show the usable capacity and the survived losses of each choice of `objstore-node tolerance`.
@@ -63,12 +64,19 @@ def _size(text: str) -> int:
     metavar="COUNTxSIZE[,...][@ZONE]",
     help="One further node, with its drives and its zone. Repeatable.",
 )
+@click.option(
+    "--catalog-drives",
+    type=click.IntRange(0, _CATALOG_DRIVES_MAX),
+    default=0,
+    help="SSDs in each node that hold only the catalog. They add no capacity.  [default: 0]",
+)
 @json_option
 def capacity(
     nodes: int | None,
     drives: int | None,
     drive_size: int | None,
     listed: Sequence[str],
+    catalog_drives: int,
     *,
     is_json: bool,
 ) -> None:
@@ -89,7 +97,9 @@ def capacity(
         raise click.UsageError(
             f"a plan can have at most {_NODES_MAX} nodes and {_DRIVES_MAX} drives"
         )
-    choices = plan_capacity([PlannedNode(node, zone or ONE_ZONE) for node, zone in parsed])
+    choices = plan_capacity(
+        [PlannedNode(node, zone or ONE_ZONE, catalog_drives) for node, zone in parsed]
+    )
     totals = {"nodes": len(parsed), "drives": len(sizes), "raw_bytes": sum(sizes)}
     heading = (
         f"{counted(len(parsed), 'node')}, {counted(len(sizes), 'drive')}, {_both(sum(sizes))} raw"
@@ -139,6 +149,8 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
         yield f"  Small objects:  {small:.2f} bytes per byte up to 128 KiB, {medium:.2f} up to 512 KiB"
         yield f"  Data survives:  {_survived(one.survives)}"
         yield f"  Lost drives:    {one.protection.text()}"
+        if text := one.protection.catalog_text():
+            yield f"  Catalog:        {text}"
         if one.tolerance > 1:
             yield "  Metadata:       survives two failed nodes or drives at once, and all requests keep working"
         elif one.survives.nodes is not None:

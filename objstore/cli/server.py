@@ -320,7 +320,7 @@ def _banner_lines(settings: Settings, ignored: Sequence[str], offline: int) -> I
         yield f"IGNORED       {', '.join(ignored)}"
     yield _STAND_IN
     yield _api_line(settings)
-    online = max(0, len(settings.storage.dirs) - offline)
+    online = max(0, len(settings.storage.all_dirs) - offline)
     yield f"Status:         {online} Online, {offline} Offline."
 
 

@@ -14,6 +14,7 @@ from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.free_space import UNKNOWN_BYTES
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.machine.mounts import Mount, mount_of, read_mounts
+from objstore.model.drive_roles import role_of
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import DriveId
 from objstore.storage.posix_drive import PosixDrive
@@ -42,12 +43,14 @@ class _Directories(Protocol):
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
     """Record the capacity of each online drive in the control store.
 
-    Drives on one filesystem each get an equal share of its size. An offline drive keeps its last recorded capacity.
+    Drives of one role on one filesystem each get an equal share of its size. An offline drive keeps its last capacity.
     """
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
     online = [(one, size) for one, size in zip(directories.listed, sizes, strict=True) if size]
     mounts = await asyncio.to_thread(read_mounts)
-    filesystems = await asyncio.to_thread(lambda: [_filesystem(one, mounts) for one, _ in online])
+    filesystems = await asyncio.to_thread(
+        lambda: [(role_of(one.slot), _filesystem(one, mounts)) for one, _ in online]
+    )
     counts = Counter(filesystems)
     is_complete = all(sizes) and not directories.unlisted
     for (data_dir, size), filesystem in zip(online, filesystems, strict=True):

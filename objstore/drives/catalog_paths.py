@@ -6,11 +6,15 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+import structlog
+
 from objstore.drives.labels import DriveLabel, read_labels
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.survey import guarded, reachable
 
-__all__ = ["with_catalog_drives"]
+__all__ = ["log_unlisted_catalog_drives", "with_catalog_drives"]
+
+_log = structlog.get_logger("objstore.drives")
 
 
 def with_catalog_drives(directories: Sequence[Path]) -> tuple[tuple[Path, ...], tuple[Path, ...]]:
@@ -44,6 +48,16 @@ def with_catalog_drives(directories: Sequence[Path]) -> tuple[tuple[Path, ...], 
             if label.drive not in given
         ]
     return data, tuple(catalog)
+
+
+def log_unlisted_catalog_drives(directories: Sequence[Path]) -> None:
+    """Name the catalog drives that a starting node lacks. Blocks.
+
+    If most nodes of a cluster lack theirs, etcd and the catalog have no majority, and no node gets as far as its banner.
+    """
+    if unlisted := [str(at) for at in with_catalog_drives(directories)[1] if at not in directories]:
+        step = "unless it is retired, restart the node with `serve --catalog-dir DIR`"
+        _log.warning("catalog_drive_not_listed", directories=unlisted, next_step=step)
 
 
 def _is_original(directory: Path, label: DriveLabel) -> bool:

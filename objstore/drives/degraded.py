@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from objstore.model.objects import Scheme
+from objstore.model.plural import counted
 from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
     scheme_of_class,
@@ -39,6 +40,18 @@ class Availability(NamedTuple):
     """The offline directories whose data was rebuilt on the others."""
     falls_back: bool = False
     """Whether large objects are stored as copies if their scheme lacks drives."""
+    catalog_drives: int = 0
+    """They are not among `directories`, because they hold no shards."""
+    catalog_offline: int = 0
+
+    def offline_text(self) -> str:
+        text = offline_count(self.offline, self.directories)
+        if not self.catalog_offline:
+            return text
+        catalog = (
+            f"{self.catalog_offline} of {counted(self.catalog_drives, 'catalog drive')} offline"
+        )
+        return f"{text}, and {catalog}" if self.offline else catalog
 
 
 def unavailable_reason(state: Availability) -> str:
@@ -46,7 +59,7 @@ def unavailable_reason(state: Availability) -> str:
     if not state.readable:
         return "no catalog partition is available"
     if not state.writable:
-        return f"writes are unavailable: {offline_count(state.offline, state.directories)}"
+        return f"writes are unavailable: {state.offline_text()}"
     return ""
 
 
@@ -59,11 +72,12 @@ def degraded_state(
     written with reduced redundancy, which survives the loss of one drive. This changes only the report on reads, because all
     writes use `scheme` while a drive is offline.
     """
-    if not state.offline and state.readable == state.writable == state.partitions:
+    is_whole = not (state.offline or state.catalog_offline)
+    if is_whole and state.readable == state.writable == state.partitions:
         return ""
     return "; ".join(
         [
-            offline_count(state.offline, state.directories),
+            state.offline_text(),
             *_failing(state, scheme, inline_limit_bytes, is_reduced=is_reduced),
         ]
     )

@@ -12,11 +12,12 @@ from objstore.cluster.absences import ABSENT_DRIVES, Absence, read_absences
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, read_marks
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in, slot_of
+from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.drives.directories import UNLISTED, DataDirectories
 from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.drive_roles import DriveRole, role_of
+from objstore.model.drive_roles import CATALOG_ROLE, DriveRole, role_of
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.observability.metrics import Gauge
@@ -26,6 +27,7 @@ from objstore.storage.verdict import DriveReport
 __all__ = ["DriveInventory", "KnownDrive"]
 
 _CATALOG_AFTER_S: Final = 60.0
+_LIST_IT: Final = "To use it, restart with `serve --catalog-dir DIR`."
 _MAY_HOLD_ETCD: Final = (
     "It is retired and has no objects left, but it may hold the etcd member of its node. "
     "Before you pull it, restart the node without it, and run `objstore-node cluster wait --balanced`."
@@ -48,6 +50,8 @@ class KnownDrive(NamedTuple):
     mark: str
     absence: Absence | None
     report: DriveReport = DriveReport()
+    twin: str = ""
+    """For a catalog drive that gets no replicas, the other directory on its device."""
 
     @property
     def role(self) -> DriveRole:
@@ -116,6 +120,7 @@ class DriveInventory(Job):
         self._records: Mapping[DriveId, DriveRecord] = {}
         self._addresses: Mapping[NodeId, str] = {}
         self._absences: Mapping[str, Absence] = {}
+        self._twins: Mapping[DriveId, str] = {}
 
     async def work(self) -> JobState:
         """Reload the records if the control store has changed."""
@@ -129,6 +134,7 @@ class DriveInventory(Job):
             )
             self.marks = await read_marks(control)
             self._absences = await read_absences(control, ABSENT_DRIVES)
+            self._twins = await read_twins(control)
             self._generation = generation
         return JobState.IDLE
 
@@ -156,6 +162,7 @@ class DriveInventory(Job):
                 mark=self.marks.get(drive, ""),
                 absence=self._absences.get(drive),
                 report=entry.report,
+                twin=self._twins.get(drive, ""),
             )
             for slot, (node, entry) in found.items()
         ]
@@ -164,6 +171,15 @@ class DriveInventory(Job):
     def counted(self, *, is_local: bool = False) -> list[KnownDrive]:
         """Return the drives that are not released, optionally only those of this node."""
         return [one for one in self.all() if not one.is_released and one.is_local >= is_local]
+
+    def notices(self) -> Iterator[str]:
+        """Yield the banner's lines about the drives of this node."""
+        for drive in self.counted(is_local=True):
+            if drive.cause:
+                is_forgotten = drive.role == CATALOG_ROLE and drive.cause == UNLISTED
+                yield f"OFFLINE       {drive.path}: {drive.cause}" + f". {_LIST_IT}" * is_forgotten
+            elif drive.twin:
+                yield f"UNUSED        {drive.path}: {self.next_step(drive)}"
 
     def is_healing(self, drive: KnownDrive) -> bool:
         """Return whether the contents of a drive are moving to other drives, or will without an operator."""
@@ -176,14 +192,21 @@ class DriveInventory(Job):
 
     def next_step(self, drive: KnownDrive) -> str:
         """Say what happens next to a slow, offline or retired drive, and when."""
-        absence = drive.absence or Absence()
         remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
         if drive.mark == RETIRED:
             return self._retirement_step(drive)
         if not drive.cause or not drive.is_node_up:
             if drive.report.slow == "link":
                 remedy = "Check the cable, the switch port and other traffic."
+            if drive.twin:
+                return f"It is on the same device as {drive.twin}, so it gets no replicas. Use one directory for each device."
             return f"Requests avoid it. {remedy}" if drive.report.slow else ""
+        if drive.role == CATALOG_ROLE:
+            return _catalog_step(drive, remedy)
+        return self._healing_step(drive, remedy)
+
+    def _healing_step(self, drive: KnownDrive, remedy: str) -> str:
+        absence = drive.absence or Absence()
         if drive.is_empty:
             return f"Its data was rebuilt on the other drives. {remedy}"
         if absence.obstacle:
@@ -214,6 +237,12 @@ class DriveInventory(Job):
             lambda: {str(one.slot): float(not one.cause) for one in self.counted()},
             "drive",
         )
+        yield Gauge(
+            "objstore_store_drive_is_catalog",
+            "1 for a catalog drive and 0 for a data drive, for the drives of all nodes.",
+            lambda: {str(one.slot): float(one.role == CATALOG_ROLE) for one in self.counted()},
+            "drive",
+        )
         local = partial(self.counted, is_local=True)
         yield Gauge(
             "objstore_drive_slow",
@@ -232,3 +261,13 @@ class DriveInventory(Job):
             "Drives of all nodes that are out of space or inodes.",
             lambda: sum(one.is_full for one in self.counted()),
         )
+
+
+def _catalog_step(drive: KnownDrive, remedy: str) -> str:
+    """Say what happens next to an offline catalog drive."""
+    if drive.cause == UNLISTED:
+        remedy = f"{_LIST_IT} To give it up, run `objstore-node drive retire {drive.drive_id}`."
+    if drive.is_empty:
+        return f"Its catalog replicas were rebuilt on the other drives. {remedy}"
+    when = "are being rebuilt on" if drive.mark else "move within 1 min to"
+    return f"Its catalog replicas {when} the other drives. {remedy}"

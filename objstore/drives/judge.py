@@ -28,6 +28,7 @@ from objstore.storage.verdict import (
     Costs,
     DriveReport,
     Retest,
+    comparable,
     is_hanging,
     judge_speed,
 )
@@ -49,6 +50,8 @@ _PROBE_ROUNDS: Final = 15
 """The rounds between two probes. While any verdict in the store is about to change, every round has one."""
 _OPEN_ROUNDS_MAX: Final = 150
 """Ends the frequent probes if a verdict stays open, because its drive cannot be measured."""
+
+_Reports = Mapping[DriveId, DriveReport]
 
 _log = structlog.get_logger("objstore.drives")
 
@@ -79,17 +82,17 @@ class DriveJudge:
             while True:
                 drives = [one for one in self._local.values() if isinstance(one, PosixDrive)]
                 remote = {} if self.cluster is None else self.cluster.reports()
-                self._judge_stalls(drives, [*remote.values()])
+                self._judge_stalls(drives, remote)
                 if monotonic() >= round_at_s:
                     round_at_s = monotonic() + timeouts.current.latency_round_s - _BUSY_TICK_S / 2
-                    self._judge_speed(drives, [*remote.values()])
+                    self._judge_speed(drives, remote)
                     self._start_probes(drives, [*remote.values()], background)
                 self._tell_catalog(drives, remote)
                 is_busy = any(drive.report.stalled_s for drive in drives)
                 tick_s = _BUSY_TICK_S if is_busy else _IDLE_TICK_S
                 await self._lag.sleep(until_tick(min(tick_s, timeouts.current.latency_round_s)))
 
-    def _judge_stalls(self, drives: Sequence[PosixDrive], remote: Sequence[DriveReport]) -> None:
+    def _judge_stalls(self, drives: Sequence[PosixDrive], remote: _Reports) -> None:
         usual = timeouts.current
         stall_s = usual.stall_s + self._lag.allowance_s(monotonic())
         limits = usual._replace(stall_s=stall_s)
@@ -98,14 +101,14 @@ class DriveJudge:
             drive.report = replace(drive.report, stalled_s=drive.stalled_s, pause_s=pause_s)
         for drive in drives:
             is_stalled = drive.report.stalled_s > stall_s
-            hangs = is_stalled and is_hanging(drive.report, _beside(drive, drives), remote, limits)
+            hangs = is_stalled and is_hanging(drive.report, *_beside(drive, drives, remote), limits)
             if hangs and not drive.is_suspended:
                 _log.warning("drive_hangs", drive=drive.drive_id, directory=str(drive.directory))
                 drive.suspend("drive hangs")
             elif drive.is_suspended and drive.resume(waits=is_stalled and not hangs):
                 _log.info("drive_goes_on", drive=drive.drive_id)
 
-    def _judge_speed(self, drives: Sequence[PosixDrive], remote: Sequence[DriveReport]) -> None:
+    def _judge_speed(self, drives: Sequence[PosixDrive], remote: _Reports) -> None:
         ended = [key for key, probe in self._probes.items() if probe.has_succeeded]
         probed = {key: self._probes.pop(key).result_now() for key in ended}
         link, measured = probed.get(None, 0.0), {}
@@ -120,7 +123,7 @@ class DriveJudge:
         for drive in drives if self._sleep else ():
             before = drive.report
             drive.take_report(
-                judge_speed(before, measured[drive], _beside(drive, drives), remote, lag_s)
+                judge_speed(before, measured[drive], *_beside(drive, drives, remote), lag_s)
             )
             if drive.report.slow and not before.slow:
                 _log.warning("drive_slow", directory=str(drive.directory), kind=drive.report.slow)
@@ -150,9 +153,7 @@ class DriveJudge:
             self._probes[None] = background.start(partial(probe_link, self.cluster.storage_peers()))
         self._unprobed_rounds, self._probed_work = 0, work
 
-    def _tell_catalog(
-        self, drives: Sequence[PosixDrive], remote: Mapping[DriveId, DriveReport]
-    ) -> None:
+    def _tell_catalog(self, drives: Sequence[PosixDrive], remote: _Reports) -> None:
         if self._host is not None:
             limit_s = timeouts.current.stall_s + REPORT_DELAY_S
             reports = {**remote, **{drive.drive_id: drive.report for drive in drives}}
@@ -178,5 +179,8 @@ async def _probe(drive: PosixDrive, *, writes: bool, retests: bool) -> float:
     return cost
 
 
-def _beside(drive: PosixDrive, drives: Sequence[PosixDrive]) -> list[DriveReport]:
-    return [other.report for other in drives if other is not drive and not other.is_hung]
+def _beside(
+    drive: PosixDrive, drives: Sequence[PosixDrive], remote: _Reports
+) -> tuple[list[DriveReport], list[DriveReport]]:
+    local = {one.drive_id: one.report for one in drives if one is not drive and not one.is_hung}
+    return comparable(drive.drive_id, local, remote)

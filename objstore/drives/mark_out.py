@@ -28,6 +28,7 @@ from objstore.cluster.rings import (
 from objstore.drives.inventory import DriveInventory, KnownDrive
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.jobs.rebuild import cancel_rebuild
+from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
@@ -114,6 +115,12 @@ class DriveMarkOutJob(Job):
             return absence
         if absence.offline_s < self.inventory.catalog_after_s:
             return Absence(absence.offline_s)
+        if drive.role == CATALOG_ROLE:  # It has no shards to wait for.
+            await self._mark(drive.drive_id, OUT)
+            return Absence(absence.offline_s)
+        return await self._mark_data_drive(drive, absence)
+
+    async def _mark_data_drive(self, drive: KnownDrive, absence: Absence) -> Absence:
         if not drive.mark:
             await self._mark(drive.drive_id, CATALOG)
         try:
@@ -134,7 +141,7 @@ class DriveMarkOutJob(Job):
         data, catalog = [await newest_ring(self._control, p) for p in (DATA_RINGS, METADATA_RINGS)]
         if data is None or catalog is None or _shares(data).get(drive.slot):
             return absence
-        if not await is_balanced(self._control, data.version):
+        if drive.role != CATALOG_ROLE and not await is_balanced(self._control, data.version):
             return replace(absence, obstacle="")
         if any(member.drive == drive.drive_id for member in catalog.members):
             return replace(

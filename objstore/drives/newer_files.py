@@ -12,13 +12,13 @@ import msgspec
 from objstore.cluster.control import writer as control_file
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite import file as catalog_file
-from objstore.model.drive_roles import role_of
 from objstore.sqlite.file import forget_cached, open_reader
 from objstore.storage.layout import IDENTITY_FORMATS, IDENTITY_NAME, MARK_NAME, NODE_NAME
+from objstore.storage.store_mark import MARK_FORMAT
 
 __all__ = ["newer_file"]
 
-_JSON_FORMAT: Final = 1
+_JSON: Final = {IDENTITY_NAME: max(IDENTITY_FORMATS.values()), MARK_NAME: MARK_FORMAT, NODE_NAME: 1}
 _SQLITE: Final = {
     CONTROL_FILE_NAME: control_file.FORMAT.newest,
     catalog_file.CATALOG_FILE_NAME: catalog_file.FORMAT.newest,
@@ -30,17 +30,14 @@ class _Formatted(msgspec.Struct):
     """The version field that every JSON file in a data directory has, in all format versions."""
 
     format_version: int
-    drive_id: str = ""
-    """Only in the identity file, whose version depends on the drive's role."""
 
 
 def newer_file(directory: Path) -> str:
     """Return the name of a file in a data directory whose format is too new for this release, or "". Skips unreadable files."""
-    for name in (IDENTITY_NAME, MARK_NAME, NODE_NAME):
+    for name, newest in _JSON.items():
         with suppress(OSError, msgspec.DecodeError):
             record = msgspec.json.decode((directory / name).read_bytes(), type=_Formatted)
-            known = IDENTITY_FORMATS[role_of(record.drive_id)] if record.drive_id else _JSON_FORMAT
-            if record.format_version > known:
+            if record.format_version > newest:
                 return name
     for name, newest in _SQLITE.items():
         with suppress(OSError, apsw.Error):

@@ -12,6 +12,8 @@ __all__ = ["FaultTolerance", "LossLimit", "LossLimits"]
 _COLUMNS: Final = {
     "nodes": ("NODES", "FAILING"),
     "drives": ("DRIVES", "FAILING"),
+    "data_drives": ("DATA DRIVES ALONE", "FAILING"),
+    "catalog_drives": ("CATALOG DRIVES ALONE", "FAILING"),
     "zones": ("ZONES", "FAILING"),
     "drives_after_node": ("DRIVES AFTER A NODE", "-"),
 }
@@ -24,10 +26,15 @@ class LossLimit(msgspec.Struct, frozen=True):
     count: int
     """Any this many can be lost at once, in addition to those that are offline. -1 if too many are offline already."""
     limited_by: tuple[str, ...]
-    """The components that one more loss can break: `catalog`, `data`, `etcd`, `coordinator` or `control store`."""
+    """The components that one more loss can break: `catalog`, `data`, `etcd`, `coordinator` or `control store`.
+
+    Empty if there is nothing more of that kind to lose.
+    """
 
     def text(self, negative: str) -> str:
-        return f"{negative if self.count < 0 else self.count} ({', '.join(self.limited_by)})"
+        return (
+            f"{negative if self.count < 0 else self.count} ({', '.join(self.limited_by) or 'all'})"
+        )
 
 
 class LossLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +47,10 @@ class LossLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Null unless the nodes are in several zones."""
     drives_after_node: LossLimit | None = None
     """The drives that can fail after any one node has failed; -1 if no node can be lost. Null on a standalone server."""
+    data_drives: LossLimit | None = None
+    """The limit if only data drives fail; `drives` holds for any mix of roles. Null unless catalog drives hold replicas."""
+    catalog_drives: LossLimit | None = None
+    """The limit if only catalog drives fail. Null unless they hold replicas."""
 
 
 class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from objstore.consensus.quorum import majority_size
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.plural import counted
 from objstore.placement import Ring
 from objstore.replication.quorums import stored_schemes
@@ -25,6 +26,9 @@ class Protection(msgspec.Struct, frozen=True, kw_only=True):
     """For objects between the inline limit and 128 KiB."""
     medium_bytes_per_byte: float
     """For objects of up to 512 KiB."""
+    catalog_drives: int = 0
+    """The catalog drives that hold replicas. The figures above hold for any mix of them and data drives."""
+    replicas_on_catalog_drives: int = 0
 
     def text(self) -> str:
         return (
@@ -32,9 +36,31 @@ class Protection(msgspec.Struct, frozen=True, kw_only=True):
             f"{counted(self.drives_without_outage, 'drive')}, and stored objects of {self.drives_without_loss}"
         )
 
+    def catalog_text(self) -> str:
+        """Describe the loss of catalog drives alone, or return "" if there are none."""
+        count, held, replicas = (
+            self.catalog_drives,
+            self.replicas_on_catalog_drives,
+            self.catalog_replicas,
+        )
+        if not count:
+            return ""
+        every, spare = "it" if count == 1 else "all of them", replicas - majority_size(replicas)
+        return (
+            f"{held} of {counted(replicas, 'replica')} on {counted(count, 'catalog drive')}; requests survive the loss of "
+            f"{every if count <= spare else spare}, and stored objects of {every if held < replicas else replicas - 1}"
+        )
 
-def protection_of(ring: Ring, catalog_replicas: int, *, is_reduced: bool = False) -> Protection:
-    """No drive has two shards of a block or two replicas of a partition, so the figures do not depend on the placement."""
+
+def protection_of(
+    ring: Ring, catalog_replicas: int, *, catalog: Ring | None = None, is_reduced: bool = False
+) -> Protection:
+    """No drive has two shards of a block or two replicas of a partition, so the figures do not depend on the placement.
+
+    The metadata ring `catalog` adds the figures of its catalog drives.
+    """
+    members, rows = ((), []) if catalog is None else (catalog.members, catalog.rows())
+    fast = {index for index, member in enumerate(members) if is_catalog_drive(member.drive)}
     schemes = schemes_of(ring)
     parity = min(scheme.m for scheme in stored_schemes(ring, is_reduced=is_reduced))
     return Protection(
@@ -43,4 +69,6 @@ def protection_of(ring: Ring, catalog_replicas: int, *, is_reduced: bool = False
         drives_without_loss=min(parity, catalog_replicas - 1),
         small_bytes_per_byte=round(schemes.small.width / schemes.small.k, 3),
         medium_bytes_per_byte=round(schemes.medium.width / schemes.medium.k, 3),
+        catalog_drives=len(fast),
+        replicas_on_catalog_drives=max((len(fast.intersection(row)) for row in rows), default=0),
     )

@@ -87,6 +87,11 @@ def ready_event(
         **({"console": url} if (url := console_url(settings.listen)) else {}),
         "region": settings.s3.region,
         "directories": [str(path) for path in settings.storage.dirs],
+        **(
+            {"catalog_directories": [*map(str, ssds)]}
+            if (ssds := settings.storage.catalog_dirs)
+            else {}
+        ),
         "notices": [" ".join(notice.split()) for notice in notices],
         "root_keys": _key_text(keys, is_kept=True),
         "level": "info",
@@ -108,8 +113,10 @@ def _console_line(listen: ListenSettings) -> Iterator[str]:
 
 
 def _directory_lines(settings: Settings) -> Iterator[str]:
-    for number, path in enumerate(settings.storage.dirs):
-        yield f"  {'' if number else 'Data':<14}{path}"
+    storage = settings.storage
+    for label, paths in (("Data", storage.dirs), ("Catalog dirs", storage.catalog_dirs)):
+        for number, path in enumerate(paths):
+            yield f"  {'' if number else label:<14}{path}"
 
 
 def _folded(text: str) -> list[str]:

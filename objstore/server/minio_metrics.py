@@ -11,6 +11,7 @@ from typing import Any, Final
 from objstore.api.app import Asgi
 from objstore.api.respond import send_reply
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError
 from objstore.model.objects import Usage
 from objstore.observability.minio_series import Sample, exposition, request_samples
@@ -92,7 +93,8 @@ class MinioMetrics:
         yield "cluster_drive_online_total", "", len(online)
         yield "cluster_drive_offline_total", "", len(drives) - len(online)
         scheme = backend.rings.schemes.of_class(is_reduced=backend.settings.s3.is_reduced)
-        measured = {s: usages[s] for s in online if s in usages and usages[s].total_bytes}
+        data = (slot for slot in online if not is_catalog_drive(slot))
+        measured = {s: usages[s] for s in data if s in usages and usages[s].total_bytes}
         for kind in ("total", "free") if measured else ():
             raw: dict[str, int] = {
                 slot: getattr(one, f"{kind}_bytes") for slot, one in measured.items()

@@ -44,6 +44,7 @@ from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
 from objstore.replication.coding import block_bytes_max
+from objstore.replication.protection import Protection
 from objstore.s3.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.client_load import NodeLoad
@@ -456,13 +457,15 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
 
 
 def _notices(
-    backend: Backend, protection: str, folders: BucketDirectories | None, pauses: Pauses
+    backend: Backend, protection: Protection, folders: BucketDirectories | None, pauses: Pauses
 ) -> Iterator[str]:
     settings = backend.settings
     if not backend.is_removed():
         yield f"Durability    {backend.describe_durability()}"
         if len(backend.rings.current.members) > 1:
-            yield f"Lost drives   {protection}, at full redundancy"
+            yield f"Lost drives   {protection.text()}, at full redundancy"
+        if text := protection.catalog_text():
+            yield f"Catalog       {text}"
     yield from backend.notices
     yield from backend.root_key_manager.notices()
     if notice := pauses.notice():
@@ -475,8 +478,6 @@ def _notices(
             yield f"TEMPORARY     {directory} {cause}"
     for directory, lack in volume_notices(responding(settings.storage.all_dirs)):
         yield f"Filesystem    {directory} {lack}"
-    for drive in backend.inventory.counted(is_local=True):
-        if drive.cause:
-            yield f"OFFLINE       {drive.path}: {drive.cause}"
+    yield from backend.inventory.notices()
     for folder, cause in folders.rejected.items() if folders else ():
         yield f"NOT SERVED    {folder} {cause}"

@@ -6,7 +6,9 @@ from collections.abc import Mapping
 
 from objstore.consensus import ReplicaId
 from objstore.jobs.gauges import DriveGauges
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DriveId
+from objstore.model.plural import counted
 from objstore.observability.health import Readiness
 from objstore.replication.data_rings import DataRings
 from objstore.replication.domains import count_by_node
@@ -45,6 +47,18 @@ def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
 
 def space_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain: str) -> str:
     """Describe the full drives and what uploads lack, or return "". The text is public, so it names no drive."""
+    data = {slot: usage for slot, usage in usages.items() if not is_catalog_drive(slot)}
+    catalog = [bool(usage.shortage) for slot, usage in usages.items() if slot not in data]
+    notices = [_data_notice(data, rings, domain)]
+    if any(catalog):
+        notices.append(
+            f"{sum(catalog)} of {counted(len(catalog), 'catalog drive')} out of space or inodes, and uploads fail for keys with "
+            "most replicas on full drives: delete objects, or replace or retire the drive"
+        )
+    return "; ".join(filter(None, notices))
+
+
+def _data_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain: str) -> str:
     shortages = [usage.shortage for usage in usages.values() if usage.shortage]
     if not shortages:
         return ""

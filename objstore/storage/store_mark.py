@@ -20,9 +20,10 @@ from objstore.model.names import DriveId
 from objstore.storage.layout import IDENTITY_NAME, MARK_NAME
 from objstore.storage.publish import replace_file
 
-__all__ = ["StoreMark", "read_mark", "write_mark"]
+__all__ = ["MARK_FORMAT", "StoreMark", "read_mark", "write_mark"]
 
-_FORMAT_VERSION: Final = 1
+MARK_FORMAT: Final = 2
+"""The version of a mark with catalog directories, which older releases refuse. Any other mark has version 1."""
 
 
 class StoreMark(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -67,14 +68,15 @@ def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
     except (OSError, msgspec.DecodeError):
         return None
     is_valid = record.checksum == _checksum(record.mark, record.inode)
-    if record.format_version != _FORMAT_VERSION or not is_valid or record.mark.drive_id != drive:
+    if record.format_version > MARK_FORMAT or not is_valid or record.mark.drive_id != drive:
         return None
     return record.mark, record.inode != inode
 
 
 def write_mark(directory: Path, mark: StoreMark) -> None:
     inode = (directory / IDENTITY_NAME).stat().st_ino
-    record = _MarkFile(_FORMAT_VERSION, inode, mark, _checksum(mark, inode))
+    version = MARK_FORMAT if mark.catalog_directories else 1
+    record = _MarkFile(version, inode, mark, _checksum(mark, inode))
     data = msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"
     replace_file(directory / MARK_NAME, data)
 

@@ -1,19 +1,29 @@
-"""The rules that call a drive slow or hung. They compare it with the other drives of the whole store. Pure.
+"""The rules that call a drive slow or hung. They compare it with the other drives of its role in the whole store. Pure.
 
 No duration decides alone: if all drives are slow or busy, avoiding some would only add to the load of the rest.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median_high
 from typing import Final, NamedTuple
 
 import msgspec
 
+from objstore.model.drive_roles import DATA_ROLE, role_of
+from objstore.model.names import DriveId
 from objstore.timeouts import Timeouts
 
-__all__ = ["REPORT_DELAY_S", "Costs", "DriveReport", "Retest", "is_hanging", "judge_speed"]
+__all__ = [
+    "REPORT_DELAY_S",
+    "Costs",
+    "DriveReport",
+    "Retest",
+    "comparable",
+    "is_hanging",
+    "judge_speed",
+]
 
 REPORT_DELAY_S: Final = 4.0
 """The time in which the other nodes report a stall that they share."""
@@ -57,6 +67,21 @@ class DriveReport(msgspec.Struct, frozen=True, array_like=True):
     pause_s: float = 0.0
     retest: Retest = Retest()
     """Measured with the last probe, if any drive of the store was slow."""
+
+
+def comparable(
+    drive: DriveId, local: Mapping[DriveId, DriveReport], remote: Mapping[DriveId, DriveReport]
+) -> tuple[list[DriveReport], list[DriveReport]]:
+    """Select, from the other drives in service, the local and the remote ones against which a drive is judged.
+
+    A hard disk always looks slow beside an SSD. The only catalog drive is judged against the data drives, or it could never hang.
+    """
+    roles = {role_of(name) for name in (*local, *remote)}
+    role = role_of(drive) if role_of(drive) in roles else DATA_ROLE
+    return (
+        [report for name, report in local.items() if role_of(name) == role],
+        [report for name, report in remote.items() if role_of(name) == role],
+    )
 
 
 def is_hanging(

@@ -333,8 +333,9 @@ class Cluster:
         gateways: int = 0,
         name_format: str = "n{}",
         drives: int = 1,
+        catalog_drives: Sequence[int] = (),
     ) -> None:
-        """Bootstrap a cluster, and return when its partitions are served."""
+        """Bootstrap a cluster, and return when its partitions are served. `catalog_drives` has their number by node."""
         self.random = random
         self.now = 0.0
         self.etcd = Etcd()
@@ -351,6 +352,7 @@ class Cluster:
         """Receives the writer, the key and the sending time of each successful write."""
         self._turning: list[Peer] = []
         self._drives = drives
+        self._catalog_drives = iter(catalog_drives)
         if drives > 1:
             finish(self.etcd.put(LEVEL_KEY, b"%d" % DRIVE_TOLERANCE.level))
             finish(self.etcd.put(DRIVE_TOLERANCE_KEY, b"2"))
@@ -374,6 +376,8 @@ class Cluster:
         """Record a new node and its drive, without starting it."""
         node = Node(self, NodeId(next(self._names)), is_gateway=is_gateway)
         node.more_disks = {ReplicaId(f"{node.replica}.{n}"): {} for n in range(1, self._drives)}
+        for number in range(next(self._catalog_drives, 0)):
+            node.more_disks[ReplicaId(f"cat-{node.name}.{number}")] = {}
         for replica in node.disks:
             self.homes[replica] = node
             record = DriveRecord(DriveId(replica), "/data", node=node.name)

@@ -87,7 +87,8 @@ class Campaign:
         """Return a running store with the user and the KMS keys. Sequences share it until it has many buckets, or has grown."""
         count = self.shape.nodes * self.shape.directories
         has_grown = self._store is not None and len(self._store.directories) > count
-        if has_grown or self._buckets >= _BUCKETS_PER_DIRECTORY * count:
+        has_ssds = self._store is not None and bool(self._store.catalog_directories)
+        if has_grown or has_ssds or self._buckets >= _BUCKETS_PER_DIRECTORY * count:
             self.close()
         if self._store is None:
             self._store = store = Store(

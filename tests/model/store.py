@@ -172,6 +172,17 @@ class Store:
         if not self.is_cluster:
             self.shape = Shape(1, len(self.directories))
 
+    @property
+    def catalog_directories(self) -> tuple[Path, ...]:
+        """Those of the first node."""
+        return self.servers[0].settings.storage.catalog_dirs
+
+    def list_catalog_directories(self, *directories: Path) -> None:
+        """Set the catalog directories of the first node, while the store is stopped."""
+        server = self.servers[0]
+        storage = replace(server.settings.storage, catalog_dirs=directories)
+        server.settings = replace(server.settings, storage=storage)
+
     def close(self) -> None:
         """Stop the store and delete its files."""
         with self._reservations:

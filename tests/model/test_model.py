@@ -10,6 +10,7 @@ from tests.model.campaign import Variant, open_campaign
 from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
+from tests.model.rules.catalog_drives import CatalogDrives
 from tests.model.rules.compression import Compression
 from tests.model.rules.console import Console
 from tests.model.rules.damage import Damage
@@ -49,7 +50,7 @@ REQUESTS = [
     Objects,
 ]
 """Subjects whose rules take milliseconds."""
-OPERATIONS = [Healing, Damage, Backups, Restarts]
+OPERATIONS = [CatalogDrives, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
 VARIANTS = [*SHAPES, *(f"{shape}-serve" for shape in SHAPES)]
 """A shape alone has the defaults of `server`."""
@@ -154,6 +155,19 @@ def heal_shared_data(campaign):
     machine.move_damage_during_scrub("logs/a", "docs/a")
 
 
+def use_catalog_drives(campaign):
+    """A fixed sequence: catalog drives are adopted, one is emptied, a data drive is replaced beside them, and they are given up."""
+    machine = type("Server", (CatalogDrives, Damage), {})(campaign)
+    machine.put(ROOT, put_object, "kept/a", 3 * INLINE_BYTES, "", "STANDARD")
+    machine.adopt_catalog_drives(3)
+    machine.put(ROOT, put_object, "kept/b", 100, "", "STANDARD")
+    machine.take_snapshot(ROOT)
+    machine.empty_catalog_drive(0)
+    machine.delete(ROOT, delete_object, "kept/b")
+    machine.replace_drive(1)
+    machine.give_up_catalog_drives()
+
+
 @all_variants(in_ci=("one", "four", "cluster", "one-serve"))
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
@@ -163,6 +177,8 @@ def test_requests_and_operations(campaign, shape):
         {"one": scaled(3, 10), "four": scaled(2, 4), "cluster": 2, "coded": 2}[shape],
     )
     heal_shared_data(campaign)
+    if shape != "one":
+        use_catalog_drives(campaign)
 
 
 @pytest.mark.parametrize("variant", ["one", "one-serve"])

@@ -29,6 +29,7 @@ from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.membership.health.loss_limits import Voters
 from objstore.membership.health.redundancy import RedundancyHandler
 from objstore.metadata.replicas.plan import to_demote
+from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent
 from objstore.placement import Member, assign
@@ -394,6 +395,54 @@ def check_notes(store, notes):
     assert ("does not meet the goal" in notes) == (not is_met)
     is_coded = schemes_of(store.ring).large.k > 1
     assert ("loss of two nodes" in notes) == (is_coded and not survives("nodes", 2))
+
+
+class StoreWithCatalogDrives(Store):
+    """Some nodes get catalog drives after the data has been placed. They can be offline or full."""
+
+    def elect(self):
+        for node, zone in self.nodes.items():
+            for number in range(self.random.choice([0, 1, 1, 2, 3])):
+                drive = f"cat-{node}-{number}"
+                self.places[drive] = Place(drive, node, zone) if self.is_cluster else Place(drive)
+                self.drives[drive] = OfflineDrive(drive, "lost")
+                if node in self.running and self.random.random() > 0.05:
+                    self.intact.add(drive)
+                    self.writable |= {drive} if self.random.random() > 0.1 else set()
+                    self.drives[drive] = Room(100 * (drive in self.writable), drive)
+        return super().elect()
+
+    def losses(self, kind, size):
+        if kind in KINDS:
+            return super().losses(kind, size)
+        drives = [drive for drive in self.places if f"{role_of(drive)}_drives" == kind]
+        return ((set(), set(lost)) for lost in combinations(drives, min(size, len(drives))))
+
+    def broken(self, guarantee, _kind, first, gone):
+        return super().broken(guarantee, "drives", first, gone)
+
+
+def test_claims_by_role_are_never_too_high(tmp_path, monkeypatch):
+    for builder in (data_rings, layouts):
+        monkeypatch.setattr(builder, "DATA_PARTITIONS", PARTITIONS)
+    gains = set()
+
+    async def run(seed):
+        async with SqliteControlStore(tmp_path / f"{seed}.sqlite", on_fatal=print) as control:
+            store = StoreWithCatalogDrives(control, Random(seed))
+            await store.build()
+            report = await store.handler().report(only_drives=True)
+        for guarantee, kind in product(GUARANTEES, ("drives", "data_drives", "catalog_drives")):
+            limits = getattr(report, guarantee)
+            if (limit := getattr(limits, kind)) and limit.count >= 0:
+                losses = store.losses(kind, min(limit.count, LOSSES_MAX - (len(store.places) > 12)))
+                broken = [loss for loss in losses if store.broken(guarantee, kind, *loss)]
+                assert not broken, f"OBJSTORE_SEED={seed}: {guarantee}, {kind}: {limit}"
+                gains.update([kind] * (limit.count > limits.drives.count))
+
+    for seed in SEEDS:
+        asyncio.run(run(seed))
+    assert gains == {"data_drives", "catalog_drives"}
 
 
 def test_claims_are_exact_if_all_locations_are_known_and_never_too_high(tmp_path, monkeypatch):

@@ -27,9 +27,9 @@ FAILOVER_S, SETTLED_S = 10, 30
 
 
 class Schedule:
-    def __init__(self, seed, nodes_count):
+    def __init__(self, seed, nodes_count, catalog_drives=()):
         self.random, self.counts = Random(seed), Counter()
-        self.cluster = Cluster(self.random, nodes_count, drives=4)
+        self.cluster = Cluster(self.random, nodes_count, drives=4, catalog_drives=catalog_drives)
         self.dead = []
 
     def stores(self):

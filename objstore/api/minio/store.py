@@ -16,6 +16,7 @@ from objstore.iam.errors import Denied
 from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
 from objstore.iam.resources import ANY_RESOURCE, Resource
+from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.errors import NoSuchBucket, Unavailable
 from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.policy.decision import ApplicablePolicies, decide
@@ -185,8 +186,9 @@ def describe_servers(
     """Translate the `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` derives capacity from them.
 
     `counts` has the number of drives that share each drive's filesystem. Each shows its share, because `mc` adds them up.
+    For the same reason, catalog drives are left out.
     """
-    drives = cluster["drives"]
+    drives = [drive for drive in cluster["drives"] if drive.get("role") != CATALOG_ROLE]
     data, parity = map(int, cluster["scheme"].split("+"))
     network = _states(nodes)
     servers = [

@@ -13,6 +13,7 @@ from objstore.cli.admin.command import admin_command
 from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.options import command_group
 from objstore.cli.output import echo_response, format_size, with_store
+from objstore.model.drive_roles import CATALOG_ROLE
 
 __all__ = ["drive", "drive_lines"]
 
@@ -43,7 +44,8 @@ def drive_lines(cluster: api.Cluster, *, with_ids: bool = False) -> Iterator[str
             state = f"FULL (space or inodes): {state}" if one.is_up else f"OFFLINE: {one.cause}"
         elif one.slowness:
             state = f"SLOW: {one.slowness}; {state}"
-        yield f"{(one.drive_id or one.slot) if with_ids else ''}  {one.directory}  {state}"
+        role = " (catalog drive)" if one.role == CATALOG_ROLE else ""
+        yield f"{(one.drive_id or one.slot) if with_ids else ''}  {one.directory}{role}  {state}"
         if one.next_step:
             yield f"    {one.next_step}"
 
@@ -78,6 +80,8 @@ async def retire(
 
 
 def _effect(plan: api.RetirePlan) -> str:
+    if plan.role == CATALOG_ROLE:
+        return f"The catalog replicas move off {plan.directory}, to other catalog drives or to the data drives."
     text = f"All data moves off {plan.directory}. Afterwards: {plan.scheme}."
     if plan.scheme != plan.previous_scheme:
         text += f" Before: {plan.previous_scheme}."

@@ -15,6 +15,7 @@ from objstore.cli.admin.drives import drive_lines
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
+from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -112,8 +113,12 @@ def _by_name(report: api.HealthReport) -> dict[str, str]:
 def _status_lines(
     cluster: api.Cluster, report: api.HealthReport, activity: api.Activity | None
 ) -> Iterator[str]:
-    online = sum(drive.is_up for drive in cluster.drives)
-    drives = f"{online} of {counted(len(cluster.drives), 'drive')} online"
+    kinds: dict[str, list[bool]] = {}
+    has_roles = any(drive.role == CATALOG_ROLE for drive in cluster.drives)
+    for drive in sorted(cluster.drives, key=lambda drive: drive.role == CATALOG_ROLE):
+        kinds.setdefault(f"{drive.role} drive" if has_roles else "drive", []).append(drive.is_up)
+    counts = [f"{sum(up)} of {counted(len(up), kind)}" for kind, up in kinds.items()]
+    drives = f"{' and '.join(counts) or '0 of 0 drives'} online"
     yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
     yield from drive_lines(cluster)
     for name, problem in _by_name(report).items():

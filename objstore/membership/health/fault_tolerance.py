@@ -27,6 +27,7 @@ from objstore.cluster.tolerance import (
 from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.health.drawbacks import last_change_drawbacks
 from objstore.membership.health.loss_limits import Block, StoreState, Voters, loss_limits
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit
 from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE, TWO_LOSSES
@@ -117,16 +118,22 @@ class ToleranceHandler:
             and not isinstance(drive, OfflineDrive)
             and places[slot].node not in survey.cut_off
         ]
-        has_room = await asyncio.gather(*map(self._has_room, online))
-        writable = {slot for slot, takes in zip(online, has_room, strict=True) if takes}
+        catalog = [
+            slot
+            for slot, drive in self.drives.items()
+            if is_catalog_drive(slot) and not isinstance(drive, OfflineDrive)
+        ]
+        asked = [*online, *catalog]
+        has_room = await asyncio.gather(*map(self._has_room, asked))
+        full = {slot for slot, takes in zip(asked, has_room, strict=True) if not takes}
         state = StoreState(
             voters=survey.voters,
             rings=rings,
             places=places,
             online=set(online),
             rebuilding=set(await marked_for_rebuild(self.control)),
-            writable=writable,
-            full={self.drives[slot].drive_id for slot in set(online) - writable},
+            writable=set(online) - full,
+            full={self.drives[slot].drive_id for slot in full},
             queued=self._blocks(survey.queue, known, rings),
             is_reduced=self.is_reduced,
         )
@@ -295,7 +302,8 @@ class ToleranceHandler:
         return usage is not None and not usage.shortage
 
     async def _used_share(self) -> float | None:
-        usages = list(filter(None, await asyncio.gather(*map(self._usage, self.drives))))
+        data = [slot for slot in self.drives if not is_catalog_drive(slot)]
+        usages = list(filter(None, await asyncio.gather(*map(self._usage, data))))
         total = sum(usage.total_bytes for usage in usages)
         return 1 - sum(usage.free_bytes for usage in usages) / total if total else None
 

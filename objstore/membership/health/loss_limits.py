@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, combinations
+from math import inf
 from typing import Final, NamedTuple
 
 from objstore.consensus.quorum import majority_size
 from objstore.metadata.replicas.plan import VOTERS_MIN
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.fault_tolerance import LossLimit, LossLimits
 from objstore.model.names import DriveId
 from objstore.placement import Ring
@@ -122,6 +124,7 @@ def loss_limits(state: StoreState, *, only_drives: bool = False) -> Sequence[Los
         kind: [*map(_lowest, component_limits(state, kind))]
         for kind in kinds[: 1 if only_drives else None]
     }
+    by_role = _role_limits(state)
 
     def of(guarantee: int) -> LossLimits:
         limits = {kind: each[guarantee] for kind, each in lowest.items()}
@@ -130,28 +133,61 @@ def loss_limits(state: StoreState, *, only_drives: bool = False) -> Sequence[Los
             drives=limits["drive"],
             zones=limits.get("zone"),
             drives_after_node=limits.get("drive_after_node"),
+            data_drives=by_role[DATA_ROLE][guarantee] if by_role else None,
+            catalog_drives=by_role[CATALOG_ROLE][guarantee] if by_role else None,
         )
 
     return [*map(of, range(len(lowest["drive"])))]
 
 
-def component_limits(state: StoreState, kind: Kind) -> tuple[_Limits, _Limits, _Limits, _Limits]:
-    """Return the limit of the data and of each group of voters, for each guarantee of `loss_limits`."""
-    data = ("data", max(min(q.limit(kind) for q in bound) for bound in state.data_bounds))
-    kept, reads, writes, older = [data], [data], [("data", _write_limit(state, kind))], [data]
+def _role_limits(state: StoreState) -> Mapping[DriveRole, Sequence[LossLimit]]:
+    """Return the limits on the drives of each role alone, or nothing if no catalog drive has a vote."""
+    drives = {place.drive for group in state.voters for place in group.online}
+    if not (count := sum(map(is_catalog_drive, drives))):
+        return {}
+    catalog = map(_lowest, component_limits(state, "drive", CATALOG_ROLE))
+    return {
+        DATA_ROLE: [*map(_lowest, component_limits(state, "drive", DATA_ROLE))],
+        CATALOG_ROLE: [one if one.count < count else LossLimit(count, ()) for one in catalog],
+    }
+
+
+def _for_role(limit: int, exposed: float) -> int:
+    """A component that survives the loss of all its `exposed` drives does not limit the losses of their role."""
+    return UNLIMITED if exposed <= limit else limit
+
+
+def _exposed(group: Voters, role: DriveRole | None) -> float:
+    """Count the voters on drives of a role. An etcd member can be on any drive of its node."""
+    if role is None or group.component in _FAILOVER:
+        return inf
+    return sum(role_of(place.drive) == role for place in group.online)
+
+
+def component_limits(
+    state: StoreState, kind: Kind, role: DriveRole | None = None
+) -> tuple[_Limits, _Limits, _Limits, _Limits]:
+    """Return the limit of the data and of each group of voters, for each guarantee of `loss_limits`.
+
+    With `role`, only drives of that role are lost.
+    """
+    exposed = 0 if role == CATALOG_ROLE else inf
+    stored = max(min(q.limit(kind) for q in bound) for bound in state.data_bounds)
+    data, written = (("data", _for_role(n, exposed)) for n in (stored, _write_limit(state, kind)))
+    kept, reads, writes, older = [data], [data], [written], [data]
     spared = () if kind == "drive_after_node" else _FAILOVER
     for group in state.voters:
-        name = group.component
+        name, limit = group.component, partial(_for_role, exposed=_exposed(group, role))
         rebuilt = _rebuild_limit(group, kind) if kind in _DRIVE_KINDS else -1
         serving = max(rebuilt, serving_limit(group, kind))
-        reads.append((name, max(serving, 0) if name in spared else serving))
-        writes.append((name, max(rebuilt, serving_limit(group, kind, state.full))))
+        reads.append((name, limit(max(serving, 0) if name in spared else serving)))
+        writes.append((name, limit(max(rebuilt, serving_limit(group, kind, state.full)))))
         if group.holds_data:
             # Each node syncs a change on one drive before it is acknowledged, and copies it to the others afterwards.
             first = Quorum(tuple({place.node: place for place in group.mirrors}.values()), 1)
             durable = max(_durability(group, kind), min(rebuilt, first.limit(kind)))
-            kept.append((name, durable))
-            older.append((name, max(durable, rebuilt, Quorum(group.current, 1).limit(kind))))
+            kept.append((name, limit(durable)))
+            older.append((name, limit(max(durable, rebuilt, Quorum(group.current, 1).limit(kind)))))
     return kept, reads, writes, older
 
 

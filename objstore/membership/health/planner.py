@@ -12,6 +12,7 @@ from objstore.cluster.ring_builder import ReplicaRule
 from objstore.cluster.tolerance import can_lose_two_drives, domains_needed
 from objstore.drives.startup_plan import REPLICATED_MIN
 from objstore.membership.health.loss_limits import StoreState, loss_limits
+from objstore.model.drive_roles import CATALOG_ROLE, new_drive_id
 from objstore.model.fault_tolerance import LossLimits
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import (
@@ -40,6 +41,7 @@ class PlannedNode(NamedTuple):
 
     drives: tuple[int, ...]
     zone: str = ONE_ZONE
+    catalog_drives: int = 0
 
 
 class Choice(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,11 +102,29 @@ def plan_capacity(nodes: Sequence[PlannedNode]) -> list[Choice]:
             bytes_per_byte=round(scheme.width / scheme.k, 3),
             capacity=ring_capacity(ring, sizes, scheme),
             survives=loss_limits(state)[0],
-            protection=protection_of(ring, replicas),
+            protection=protection_of(
+                ring, replicas, catalog=_catalog_ring(nodes, members, replicas)
+            ),
         )
 
     goals = (*FURTHER_DRIVES, TWO_NODES) if is_cluster else (None,)
     return [*(result(1, goal) for goal in goals), result(2, None)]
+
+
+def _catalog_ring(
+    nodes: Sequence[PlannedNode], members: tuple[Member, ...], width: int
+) -> Ring | None:
+    """Return the metadata ring, if the nodes have catalog drives."""
+    catalog = []
+    for number, node in enumerate(nodes, 1):
+        for index in range(node.catalog_drives):
+            drive = new_drive_id(CATALOG_ROLE, b"%d %d" % (number, index))
+            domain = f"node {number}" if len(nodes) > 1 else drive
+            zone = node.zone if len(nodes) > 1 else ONE_ZONE
+            catalog.append(Member(drive, NodeId(domain), Zone(zone)))
+    if not catalog:
+        return None
+    return assign([*members, *catalog], None, partitions_count=1, width=width, version=1)
 
 
 def _ring(

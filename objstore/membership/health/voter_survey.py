@@ -12,6 +12,7 @@ from typing import Final
 
 from objstore.cluster.control.keys import HEALTH_PROBE_KEY
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.consensus import ReplicaId
@@ -139,7 +140,9 @@ class ClusterSurvey:
             if members.get(records[node].address)
         )
         if members:
-            mirrors = tuple(usable[r] for n in nodes for r in statuses[n].usable[:copies])
+            twins = await read_twins(self.control)
+            independent = ([r for r in statuses[n].usable if r not in twins] for n in nodes)
+            mirrors = tuple(usable[r] for replicas in independent for r in replicas[:copies])
             voters.append(voting_group("etcd", len(members), serving)._replace(mirrors=mirrors))
         if error:
             voters.append(Voters("etcd", 1, (), (), holds_data=False))

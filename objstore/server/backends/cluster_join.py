@@ -16,6 +16,7 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.control_address import parse_control
 from objstore.config.nodes import own_node
 from objstore.config.settings import Settings
+from objstore.drives.catalog_paths import log_unlisted_catalog_drives
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control.etcd_node import NodeSetup, needed_program
 from objstore.membership.control.location import locate_control
@@ -65,6 +66,7 @@ async def join_cluster_node(
     stack, clock, metrics, readiness, _ = process
     # A new etcd member goes into the first directory, so that is a catalog drive if there is one.
     cluster, paths = settings.cluster, (*settings.storage.catalog_dirs, *settings.storage.dirs)
+    await asyncio.to_thread(log_unlisted_catalog_drives, paths)
     async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
         marked = await asyncio.to_thread(owner_of, paths, own_node(cluster))
         new_id = NodeId(os.urandom(8).hex()) if paths else name_without_disks(own_node(cluster))

@@ -22,7 +22,7 @@ from objstore.membership.health.diagnosis import Diagnosis, Problem, slow_drives
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.health import Readiness
-from objstore.replication.protection import protection_of
+from objstore.replication.protection import Protection, protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import Mode, RequestPath, Stores
@@ -141,13 +141,13 @@ class Backend(Stores, ABC):
         is_reduced = self.settings.s3.is_reduced
         return describe_ring(self.rings.current, self.failure_domain, is_reduced=is_reduced)
 
-    async def protection(self) -> str:
+    async def protection(self) -> Protection:
         catalog, is_reduced = (
             await newest_ring(self.control, METADATA_RINGS),
             self.settings.s3.is_reduced,
         )
         replicas = 1 if catalog is None else catalog.width
-        return protection_of(self.rings.current, replicas, is_reduced=is_reduced).text()
+        return protection_of(self.rings.current, replicas, catalog=catalog, is_reduced=is_reduced)
 
     def health(self) -> dict[str, object]:
         """Return the document of `/_/health/cluster`. It is served without authentication."""

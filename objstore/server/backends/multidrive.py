@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -96,16 +97,20 @@ class MultidriveBackend(Backend):
             for site in self.directories.listed
             if site.drive is not None and site.drive.stalled_s > timeouts.current.hung_s
         ]
-        replicas, drives = self.host.statistics(hung=hung), self.inventory.counted()
+        replicas, counted = self.host.statistics(hung=hung), self.inventory.counted()
+        drives = [one for one in counted if one.role != CATALOG_ROLE]
+        offline = Counter(one.role for one in counted if one.cause or one.drive_id in hung)
         return Availability(
             len(drives),
-            sum(bool(one.cause) or ReplicaId(one.drive_id) in hung for one in drives),
+            offline[DATA_ROLE],
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
             self.rings.tolerance,
             sum(bool(one.cause) for one in drives if one.is_empty),
             self.rings.schemes.falls_back,
+            len(counted) - len(drives),
+            offline[CATALOG_ROLE],
         )
 
 

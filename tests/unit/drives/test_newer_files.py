@@ -36,7 +36,7 @@ def test_current_and_unreadable_files_are_not_reported_as_having_a_newer_format(
 
 @pytest.mark.parametrize("name", ["objstore-drive.json", "objstore-store.json"])
 def test_json_file_in_newer_format_is_reported(drive, name):
-    (drive / name).write_bytes(msgspec.json.encode({"format_version": 2, "news": []}))
+    (drive / name).write_bytes(msgspec.json.encode({"format_version": 3, "news": []}))
     assert newer_file(drive) == name
 
 
