@@ -156,7 +156,7 @@ def heal_shared_data(campaign):
 
 
 def use_catalog_drives(campaign):
-    """A fixed sequence: catalog drives are adopted, one is emptied, a data drive is replaced beside them, and they are given up."""
+    """A fixed sequence: catalog drives are adopted and given up. In between, a drive of each role is emptied."""
     machine = type("Server", (CatalogDrives, Damage), {})(campaign)
     machine.put(ROOT, put_object, "kept/a", 3 * INLINE_BYTES, "", "STANDARD")
     machine.adopt_catalog_drives(3)

@@ -17,6 +17,7 @@ from objstore.cluster.drive_marks import CATALOG
 from objstore.membership.health.loss_limits import serving_limit
 from objstore.membership.health.voter_survey import partition_voters
 from objstore.metadata.nodes import host
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.replication.quorums import Place
 from tests.kit.simulated_cluster import Cluster, finish, prepare
 
@@ -24,6 +25,8 @@ SCHEDULES = int(os.environ.get("OBJSTORE_SCHEDULES", "24"))
 FIRST_SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 PARTITIONS = 16
 FAILOVER_S, SETTLED_S = 10, 30
+RETURN_S = 120
+"""Each outage of a drive doubles the time for which it must be healthy before it leads."""
 
 
 class Schedule:
@@ -118,6 +121,46 @@ def test_the_catalog_survives_two_drives_or_a_node_and_then_a_drive():
             raise
         counts += schedule.counts
     assert counts["demoted"] or SCHEDULES < 10
+
+
+class CatalogDriveSchedule(Schedule):
+    """Some nodes have catalog drives. After each healing, they must lead every partition in which one has a vote."""
+
+    def heal(self):
+        super().heal()
+        for _ in range(RETURN_S // FAILOVER_S):
+            if not self.misled():
+                return
+            self.wait(FAILOVER_S)
+        assert not self.misled(), "a data drive leads although a catalog drive could"
+
+    def misled(self):
+        catalog = set(filter(is_catalog_drive, self.stores()))
+        self.counts["led by catalog drives"] += any(
+            s.replica in catalog for s in self.leaders().values()
+        )
+        return [
+            partition
+            for partition, store in self.leaders().items()
+            if store.replica not in catalog and catalog & {*store.holders(partition).voters}
+        ]
+
+
+@pytest.mark.timeout(max(600, SCHEDULES))
+def test_catalog_drives_lead_again_after_each_loss_and_lower_no_limit():
+    counts = Counter()
+    for seed in range(FIRST_SEED, FIRST_SEED + SCHEDULES // 2):
+        nodes_count = (4, 3, 4, 5, 6)[seed % 5]
+        drives = Random(seed).choices([0, 1, 1, 2], k=nodes_count)
+        schedule = CatalogDriveSchedule(seed, nodes_count, drives)
+        try:
+            schedule.heal()
+            schedule.play()
+        except AssertionError as error:
+            error.add_note(f"OBJSTORE_SEED={seed}, catalog drives {drives}")
+            raise
+        counts += schedule.counts
+    assert counts["led by catalog drives"]
 
 
 def test_the_simulation_notices_replicas_that_keep_their_votes(monkeypatch):

@@ -66,7 +66,7 @@ class CatalogDrives(Healing):
     def _wait_for_leaders(self, on_catalog_drives):
         def is_settled():
             found = [server.node.replica_statistics() for server in self.store.servers]
-            led = sum(n for one in found for d, n in one.leaders.items() if is_catalog_drive(d))
+            led = sum(n for one in found for d, n in one.leads.items() if is_catalog_drive(d))
             return led == on_catalog_drives and not any(one.unaligned for one in found)
 
         self.store.wait_until(is_settled, "the replicas and the leaders are in place")

@@ -192,3 +192,19 @@ def test_the_parser_returns_drives_or_raises_value_error(text):
         return
     assert 0 < len(sizes) <= 1024
     assert min(sizes) > 0
+
+
+@pytest.mark.parametrize(
+    ("layout", "count", "text"),
+    [
+        ("--drives 4", 1, "1 of 3 replicas on 1 catalog drive; requests survive the loss of it"),
+        ("--drives 5", 3, "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1,"),
+        ("--drives 6", 2, "2 of 5 replicas on 2 catalog drives; requests survive the loss of all"),
+        ("--nodes 3", 2, "3 of 3 replicas on 6 catalog drives; requests survive the loss of 1,"),
+    ],
+)
+def test_catalog_drives_change_only_the_line_about_the_catalog(layout, count, text):
+    plain = run(f"{layout} --drive-size 8TB").output.splitlines()
+    lines = run(f"{layout} --drive-size 8TB --catalog-drives {count}").output.splitlines()
+    assert [line for line in lines if not line.startswith("  Catalog:")] == plain
+    assert text in next(line for line in lines if line.startswith("  Catalog:"))

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from objstore.storage.verdict import Costs, DriveReport, Retest, is_hanging, judge_speed
+from objstore.storage.verdict import Costs, DriveReport, Retest, comparable, is_hanging, judge_speed
 from objstore.timeouts import Timeouts
 
 FAST = Costs(0.004, 0.008, 0.005, 0.01)
@@ -96,3 +96,12 @@ def test_stall_is_compared_with_the_whole_store(stalled_s, local, remote, hangs)
 
 def test_stall_like_the_recent_ones_of_the_others_is_no_hang():
     assert not is_hanging(DriveReport(stalled_s=9), [DriveReport(pause_s=4)] * 5, [], Timeouts())
+
+
+def test_a_drive_is_compared_with_its_own_role_but_a_lone_catalog_drive_with_the_others():
+    disk, ssd = DriveReport(costs=Costs(read=0.15)), DriveReport(costs=FAST)
+    ssds = {f"cat-{number}": ssd for number in range(3)}
+    assert comparable("a", ssds | {"b": disk}, {"c": disk}) == ([disk], [disk])
+    assert comparable("a", ssds, {}) == ([], [])
+    assert comparable("cat-a", {"b": disk}, ssds) == ([], [ssd] * 3)
+    assert comparable("cat-a", {"b": disk}, {}) == ([disk], [])

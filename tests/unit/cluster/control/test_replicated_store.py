@@ -349,3 +349,18 @@ def test_a_replaced_replica_that_was_still_open_never_votes_again(tmp_path):
             assert set(store.members) == {"new", "c", "d", "e", "f"}
 
     asyncio.run(scenario())
+
+
+def test_catalog_drives_get_votes_only_when_it_is_known_which_to_avoid(tmp_path):
+    names = (*NAMES, "cat-1", "cat-2", "cat-3", "cat-4")
+
+    async def scenario():
+        async with store_over(tmp_path, names) as store:
+            assert set(store.members) == set(NAMES)
+            await store.avoid({"cat-4"})
+            assert set(store.members) == {"cat-1", "cat-2", "cat-3", "a", "b"}
+            await store.avoid(names[3:])
+        async with store_over(tmp_path, names) as store:
+            assert set(store.members) == set(NAMES)
+
+    asyncio.run(scenario())

@@ -104,3 +104,28 @@ def test_leader_balancing_terminates_and_never_raises_the_highest_leader_count()
             assert max(Counter(leaders.values()).values()) <= before
         else:
             raise AssertionError("it does not end")
+
+
+def run_with_catalog_drives(voters, seconds, *, accepts):
+    """Return the final leaders, and the times at which transfers were planned."""
+    balance, leaders, times = LeaderBalance(), without("c"), []
+    for now in (turn * EVERY_S for turn in range(int(seconds / EVERY_S))):
+        balance.observe({*NAMES, *voters}, now)
+        if moves := balance.moves(leaders, dict.fromkeys(VOTERS, voters), now):
+            times.append(now)
+            leaders |= {p: target for p, target in moves.items() if accepts(p)}
+    return leaders, times
+
+
+def test_catalog_drives_share_all_leaders_and_keep_them():
+    leaders, times = run_with_catalog_drives(
+        ("a", "b", "cat-1", "cat-2"), 100, accepts=lambda _: True
+    )
+    assert Counter(leaders.values()) == {"cat-1": 30, "cat-2": 30}
+    assert len(times) == -(-len(VOTERS) // MOVES_MAX)
+
+
+def test_promotions_that_fail_become_rare_and_do_not_hold_up_the_others():
+    leaders, times = run_with_catalog_drives(("a", "b", "cat-1"), 1000, accepts=lambda p: p >= 10)
+    assert Counter(leaders.values()) == {"cat-1": 50, "a": 5, "b": 5}
+    assert 0 < sum(at > 500 for at in times) < 15
