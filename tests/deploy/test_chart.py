@@ -196,7 +196,10 @@ def test_a_release_adopts_and_gives_up_a_catalog_volume(api) -> None:
     api.run("kubectl", "delete", "pod", "--ignore-not-found", "objstore-0")
     wait_until(lambda: "catalog-0-objstore-0" in api.names("persistentvolumeclaims"))
     claim = api.get("persistentvolumeclaims/catalog-0-objstore-0")["spec"]
-    assert (claim["storageClassName"], claim["resources"]["requests"]) == ("ssd", {"storage": "5Gi"})
+    assert (claim["storageClassName"], claim["resources"]["requests"]) == (
+        "ssd",
+        {"storage": "5Gi"},
+    )
     cron_job = api.run("kubectl", "get", "cronjob/objstore-backup", "--output=json").stdout
     job = json.loads(cron_job)["spec"]["jobTemplate"]
     for workload in (api.get("statefulsets/objstore"), job):
