@@ -103,6 +103,8 @@ declare namespace Api {
     is_physical_partial: boolean;
     usable_free: Array<UsableSpace>;
     breakdown: SpaceBreakdown | null;
+    catalog_size_bytes: number;
+    catalog_free_bytes: number;
   };
   type Cause = "acl" | "copy" | "delete" | "expire" | "expire-marker" | "legal-hold" | "marker" | "multipart" | "post" | "put" | "retention" | "tags" | "tags-delete" | "transition";
   type ChangeAsked = {
@@ -584,6 +586,8 @@ declare namespace Api {
     drives: LossLimit;
     zones: LossLimit | null;
     drives_after_node: LossLimit | null;
+    data_drives: LossLimit | null;
+    catalog_drives: LossLimit | null;
   };
   type MasterKey = {
     name: string;
@@ -963,6 +967,7 @@ declare namespace Api {
     scheme: string;
     previous_scheme: string;
     rewrites_data: boolean;
+    role: "catalog" | "data";
   };
   type RetireRequest = {
     drive: string;
