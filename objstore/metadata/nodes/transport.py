@@ -26,6 +26,7 @@ from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.metadata.replicas.events import Deliver
 from objstore.metadata.replicas.image_receiver import ImageReceiver
 from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Codec, SizedMethod
@@ -98,14 +99,15 @@ class NodeTransport(LocalTransport):
     def first_followers(
         self, leader: ReplicaId, partition: PartitionId, voters: Sequence[ReplicaId]
     ) -> Sequence[ReplicaId]:
-        """Prefer this node, then the nodes with the most voters. Among equal nodes, the stripes take turns."""
+        """Prefer catalog drives, then this node, then the nodes with the most voters. Among equal nodes, the stripes take turns."""
         by_node: dict[RemoteNode | None, list[ReplicaId]] = {}
         stripe = partition % STRIPES
         for voter in sorted(voters, key=lambda voter: xxh3_64_intdigest(voter.encode(), stripe)):
             if voter != leader:
                 by_node.setdefault(self._remote_node_of(voter), []).append(voter)
         nodes = sorted(by_node, key=lambda node: (node is not None, -len(by_node[node])))
-        return [voter for node in nodes for voter in by_node[node]][: len(voters) // 2]
+        followers = [voter for node in nodes for voter in by_node[node]]
+        return sorted(followers, key=is_catalog_drive, reverse=True)[: len(voters) // 2]
 
     def _send_remote(self, *, with_held: bool = False) -> None:
         """Sort the writer threads' messages into the outboxes, and send those that cannot wait."""

@@ -99,6 +99,21 @@ def test_first_followers_are_on_as_few_other_nodes_as_possible():
     asyncio.run(scenario())
 
 
+def test_a_commit_waits_for_no_more_data_drives_than_the_quorum_needs():
+    async def scenario():
+        transport = NodeTransport(lambda replica: None if replica[-1] == "a" else replica[-1])
+
+        def choices(*voters):
+            chosen = (transport.first_followers("cat-a", n, ("cat-a", *voters)) for n in range(32))
+            return {" ".join(sorted(followers)) for followers in chosen}
+
+        assert choices("disk-b", "cat-c") == {"cat-c"}
+        assert choices("disk-a", "cat-b", "disk-b", "cat-c") == {"cat-b cat-c"}
+        assert choices("disk-a", "disk-b", "disk-c", "cat-d") == {"cat-d disk-a"}
+
+    asyncio.run(scenario())
+
+
 def test_image_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored():
     """The sender continues only when the slice is in the remote node's file."""
 
