@@ -269,5 +269,8 @@ def _catalog_step(drive: KnownDrive, remedy: str) -> str:
         remedy = f"{_LIST_IT} To give it up, run `objstore-node drive retire {drive.drive_id}`."
     if drive.is_empty:
         return f"Its catalog replicas were rebuilt on the other drives. {remedy}"
-    when = "are being rebuilt on" if drive.mark else "move within 1 min to"
-    return f"Its catalog replicas {when} the other drives. {remedy}"
+    if drive.absence is not None and drive.absence.obstacle:
+        return f"It cannot be healed around, because {drive.absence.obstacle}. {remedy}"
+    if drive.mark:
+        return f"Its catalog replicas are being rebuilt on the other drives. {remedy}"
+    return f"Its catalog replicas move within 1 min, if the other drives suffice. {remedy}"

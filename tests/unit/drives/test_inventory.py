@@ -1,11 +1,11 @@
-"""The next steps that the drive inventory gives for a retired drive."""
+"""The next steps that the drive inventory gives for a retired drive, and for a catalog drive that is offline."""
 
 from __future__ import annotations
 
 import pytest
 
 from objstore.cluster.absences import Absence
-from objstore.cluster.drive_marks import RETIRED
+from objstore.cluster.drive_marks import OUT, RETIRED
 from objstore.drives.directories import UNLISTED
 from objstore.drives.inventory import DriveInventory, KnownDrive
 
@@ -37,3 +37,28 @@ def test_an_empty_drive_can_be_pulled_only_if_it_holds_no_etcd_member(
     step = DriveInventory(None, None, 0.0, has_managed_etcd=has_managed_etcd).next_step(drive)
     assert ("can be pulled" in step) == can_be_pulled
     assert ("restart the node without it" in step) != can_be_pulled
+
+
+@pytest.mark.parametrize(
+    ("cause", "mark", "absence", "step"),
+    [
+        ("failed", "", None, "move within 1 min, if the other drives suffice. Replace it"),
+        ("failed", OUT, Absence(), "are being rebuilt on the other drives"),
+        ("failed", OUT, Absence(obstacle="too few"), "cannot be healed around, because too few"),
+        (UNLISTED, OUT, Absence(is_empty=True), "were rebuilt on the other drives. To use it"),
+    ],
+)
+def test_an_offline_catalog_drive_is_said_to_heal_only_if_it_can(cause, mark, absence, step):
+    drive = KnownDrive(
+        drive_id="cat-1",
+        slot="cat-1",
+        address="",
+        path="/ssd",
+        cause=cause,
+        is_local=True,
+        is_node_up=True,
+        is_full=False,
+        mark=mark,
+        absence=absence,
+    )
+    assert step in DriveInventory(None, None, 0.0).next_step(drive)
