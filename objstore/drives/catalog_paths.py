@@ -12,7 +12,7 @@ from objstore.drives.labels import DriveLabel, read_labels
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.survey import guarded, reachable
 
-__all__ = ["log_unlisted_catalog_drives", "with_catalog_drives"]
+__all__ = ["all_directories", "log_unlisted_catalog_drives", "with_catalog_drives"]
 
 _log = structlog.get_logger("objstore.drives")
 
@@ -48,6 +48,12 @@ def with_catalog_drives(directories: Sequence[Path]) -> tuple[tuple[Path, ...], 
             if label.drive not in given
         ]
     return data, tuple(catalog)
+
+
+def all_directories(directories: Sequence[Path]) -> list[Path]:
+    """Return the result of `with_catalog_drives` as one list. Blocks."""
+    data, catalog = with_catalog_drives(directories)
+    return [*data, *catalog]
 
 
 def log_unlisted_catalog_drives(directories: Sequence[Path]) -> None:

@@ -69,7 +69,11 @@ class _Source:
 async def import_volumes(
     settings: Settings, readiness: Readiness, targets: Sequence[Target]
 ) -> None:
-    """Start or resume the import, and record its end. Raises `StartupError`."""
+    """Start or resume the import, and record its end. Raises `StartupError`.
+
+    The store adopts its catalog drives afterwards, so that the volumes alone show its state, and an attempt can be discarded.
+    """
+    settings = replace(settings, storage=replace(settings.storage, catalog_dirs=()))
     volumes = tuple(volume_of(one).absolute() for one in settings.storage.dirs)
     require_stopped(volumes)
     before = stamp(volumes)

@@ -13,6 +13,7 @@ import msgspec
 from objstore.cluster.control.keys import MINIO_IMPORT_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore
+from objstore.drives.catalog_paths import all_directories
 from objstore.drives.read_only import read_files
 from objstore.integrity.store_reader import read_layout
 from objstore.model.versioned import RecordCodec
@@ -53,6 +54,7 @@ async def save_record(control: ControlStore, record: ImportRecord) -> None:
 
 def inspect_store(directories: Sequence[Path]) -> tuple[ImportRecord | None, set[str]]:
     """Return the record and the bucket names of a store, whether it runs or not. Blocks."""
+    directories = all_directories(directories)
 
     def read() -> tuple[ImportRecord | None, set[str]]:
         if (layout := read_layout(directories)) is None:

@@ -34,6 +34,7 @@ from objstore.cli.swap.old_files import (
 from objstore.cli.swap.record import ImportRecord, report_file
 from objstore.cli.swap.state import CLEANUP_REFUSALS, MOVE_AWAY, read_state, refuse
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, has_minio_data, volume_of
+from objstore.drives.catalog_paths import all_directories
 from objstore.drives.minio_notes import OUTCOME
 from objstore.importer.minio.activity import activity_stamp, require_stopped
 from objstore.integrity.store_check import check_store
@@ -65,7 +66,7 @@ class Cleanup:
             cause = f"the import had {gaps}; see {report_file(directories)}"
             raise StartupError(cause, next_step=_BY_HAND)
         self._require_unchanged(lambda drive: drive.verify(outcome.content))
-        if not check_store(directories).is_whole:
+        if not check_store(all_directories(directories)).is_whole:
             raise StartupError(
                 "the store is damaged, or not all of its volumes are named",
                 next_step=f"for details, run: {suggest('check', *self._volumes)}",
@@ -113,7 +114,7 @@ class Cleanup:
             if not drive.has_unverified_content:
                 continue
             if file := first_file_not_in_store(
-                drive.volume, self._record.buckets, self._directories
+                drive.volume, self._record.buckets, all_directories(self._directories)
             ):
                 raise StartupError(
                     f"{file} does not match its object in the store, so it may have been edited since the import",

@@ -25,6 +25,7 @@ from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.server.node import open_node
 from tests.kit.minio_files import ConstructedSet
+from tests.kit.waiting import until
 
 pytestmark = pytest.mark.usefixtures("small_layout")
 
@@ -52,11 +53,12 @@ def settings_of(*volumes, **values):
 
 
 def start(volume, **values):
-    """Open and close the store. Return the banner."""
+    """Open the store, and close it when its replicas are in place. Return the banner."""
 
     async def run():
         opener, settings = partial(open_node, clock=SystemClock()), settings_of(volume, **values)
         async with open_imported(opener, settings, Readiness()) as node:
+            await until(lambda: not node.replica_statistics().unaligned)
             return "\n".join(node.notices)
 
     return asyncio.run(run())
@@ -104,6 +106,26 @@ def test_the_old_files_are_removed_only_while_the_store_has_everything(volume, t
     (volume / "made").mkdir()
     assert "MinIO" not in start(volume)
     assert inspect_store([volume / STORE_NAME])[1] == {"tmp", "empty", "made"}
+
+
+def test_the_store_adopts_a_catalog_drive_after_the_import_and_the_cleanup_finds_it(volume):
+    ssd = volume.with_name("ssd")
+    write(volume / "tmp/a/b", b"damaged")
+    with pytest.raises(StartupError):
+        start(volume, catalog_dirs=str(ssd))
+    assert not ssd.exists()
+    write(volume / "tmp/a/b", bytes(200_000))
+    assert "cleanup-minio" in start(volume, catalog_dirs=str(ssd))
+    assert "cleanup-minio" in start(volume, catalog_dirs=str(ssd), import_minio="false")
+
+    ssd.rename(ssd.with_name("unmounted"))
+    with pytest.raises(StartupError, match=str(ssd)):
+        start(volume, catalog_dirs=str(ssd))
+    assert "damaged" in refusal(volume)
+    ssd.with_name("unmounted").replace(ssd)
+    (volume / STORE_NAME / "objstore-minio-outcome.json").unlink()
+    assert "Removed 3 files" in command("cleanup-minio", volume)[1]
+    assert command("check", volume)[0] == 0
 
 
 @pytest.mark.parametrize("note", [None, b"{}"])
