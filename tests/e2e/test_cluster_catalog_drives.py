@@ -95,7 +95,9 @@ def test_a_node_refuses_the_setting_until_all_nodes_are_upgraded(folder):
         assert store.peer_address(1) in refusal
         assert not store.ssd(0).exists()
         store.ssds[0] = []
-        store.revive(0)
+        store.start(0, release)
+        store.wait_ready(0)
+        store.restart(0, CURRENT)
         store.restart(1, CURRENT)
         store.restart_with(2, store.ssd(2))
         assert store.drive(store.ssd(2))["role"] == "catalog"

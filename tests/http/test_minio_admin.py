@@ -478,6 +478,8 @@ def test_the_data_drives_of_info_give_the_usable_capacity(count, data, parity):
     (server,) = describe_servers(cluster, nodes, 5, {})["servers"]
     usable = sum(one["disk_index"] < data for one in server["drives"])
     assert usable == pytest.approx(count * data / (data + parity), abs=0.5)
+    cluster["drives"].append({**cluster["drives"][0], "slot": "cat-s", "role": "catalog"})
+    assert describe_servers(cluster, nodes, 5, {})["servers"][0]["drives"] == server["drives"]
 
 
 def test_bucket_named_minio(run):

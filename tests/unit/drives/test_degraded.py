@@ -27,6 +27,18 @@ COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
             "",
             "1 of 2 directories offline; objects larger than 9 bytes cannot be written",
         ),
+        (
+            Availability(3, 0, 64, 64, 64, catalog_drives=1, catalog_offline=1),
+            COPIES,
+            "",
+            "1 of 1 catalog drive offline",
+        ),
+        (
+            Availability(3, 1, 64, 64, 0, catalog_drives=2, catalog_offline=2),
+            COPIES,
+            "writes are unavailable: 1 of 3 directories offline, and 2 of 2 catalog drives offline",
+            None,
+        ),
         (Availability(3, 3, 64, 0, 0), COPIES, "no catalog partition is available", None),
         (
             Availability(6, 2, 64, 64, 51),

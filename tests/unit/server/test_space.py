@@ -35,3 +35,11 @@ def test_notice_names_the_cause_and_what_uploads_lack(drives, cause):
     members = [Member(slot, slot, ONE_ZONE) for slot in usages]
     rings = DataRings({1: assign(members, None, partitions_count=4, width=3, version=1)})
     assert space_notice(usages, rings, "nodes").partition(":")[0] == cause
+
+
+def test_a_full_catalog_drive_is_not_counted_with_the_data_drives():
+    usages = {"0": USAGES["+"], "1": USAGES["+"], "2": USAGES["i"]}
+    members = [Member(slot, slot, ONE_ZONE) for slot in usages]
+    rings = DataRings({1: assign(members, None, partitions_count=4, width=3, version=1)})
+    notice = space_notice(usages | {"cat-0": USAGES["s"], "cat-1": USAGES["+"]}, rings, "nodes")
+    assert notice.startswith(f"{space_notice(usages, rings, 'nodes')}; 1 of 2 catalog drives out")
