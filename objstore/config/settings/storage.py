@@ -108,7 +108,7 @@ class StorageSettings:
     inline_limit_bytes: int | None = per_node(
         Kind.BYTES,
         "Objects up to this size are stored in the catalog, which takes one write and one fsync. The maximum is 128 KiB. The "
-        "default is 128 KiB with one or two directories, and 16 KiB with a replicated catalog.",
+        "default is 128 KiB with one or two directories, and 16 KiB with more, in a cluster, or once there was a catalog drive.",
         danger="Inline data is copied to every catalog replica and enlarges the catalog.",
         most=INLINE_BYTES_MAX,
     )
