@@ -1,0 +1,105 @@
+"""Backups of stores with catalog drives, and their restore with and without such drives."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.kit.machines.mixed_cluster import CURRENT
+from tests.kit.machines.ssd_store import SsdStore
+from tests.kit.s3_twin.arena import quick_directory
+
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("tiny_layout")]
+
+
+@pytest.fixture
+def folder():
+    with quick_directory() as folder:
+        yield folder
+
+
+def run(store, *words):
+    return store.run(CURRENT, *map(str, words))
+
+
+def back_up(store, *sources):
+    done = run(store, "backup", *sources, "--to", store.folder / "backups", "--json")
+    assert done.returncode == 0, done.stderr
+    return Path(json.loads(done.stdout)["folder"])
+
+
+def restore(store, backup, *, drives, ssds):
+    """Replace the store's directories with restored ones."""
+    store.changed[0] = [store.folder / f"new-{number}" for number in range(drives)]
+    store.ssds[0] = [store.folder / f"new-ssd-{number}" for number in range(ssds)]
+    targets = [f"--to={path}" for path in store.changed[0]]
+    return run(store, "restore", backup, *targets, *(f"--catalog-dir={p}" for p in store.ssds[0]))
+
+
+@pytest.mark.parametrize(
+    ("drives", "before", "after"),
+    [(1, 1, 0), (1, 1, 1), (1, 0, 1), (2, 1, 0), (3, 3, 0), (3, 3, 1)],
+)
+def test_a_restore_takes_any_number_of_catalog_drives(folder, drives, before, after):
+    with SsdStore(folder, drives=drives, ssds=[before]) as store:
+        store.begin()
+        backup = back_up(store, *store.directories(0), "--trial-restore", folder)
+        store.stop(0)
+        shutil.rmtree(folder / "node-0")
+        done = restore(store, backup, drives=drives, ssds=after)
+        assert done.returncode == 0, done.stderr
+        assert done.stdout.count("--catalog-dir") == after
+        assert not list(folder.glob("new-*/tmp/cat-*"))
+        store.revive(0)
+        assert store.command("job", "resume", "all").returncode == 0
+        store.wait_until_healthy()
+        assert len(store.admin(0, "cluster")["drives"]) == drives + after
+        if after:
+            store.wait_until_led_by(*store.ssds[0])
+        store.write("after")
+        store.verify()
+
+
+def test_a_backup_without_the_current_catalog_fails(folder):
+    """The data drive still has the rows from before the adoption, which must not pass for the catalog."""
+    with SsdStore(folder, drives=1) as store:
+        store.begin()
+        (data,), ssd = store.directories(0), store.ssd()
+        store.restart_with(0, ssd)
+        store.wait_until_led_by(ssd)
+        store.write("after")
+        store.stop(0)
+        moved = ssd.rename(folder / "moved")
+        done = run(store, "backup", data, "--to", folder / "backups")
+        assert done.returncode == 2
+        assert f"{ssd}: this catalog drive was not listed or found" in done.stderr
+
+        config = folder / "objstore.toml"
+        config.write_text(f'dirs = ["{data}"]\ncatalog_dirs = ["{moved}"]\n')
+        for sources in ([data, "--catalog-dir", moved], [moved, data], ["--config", config]):
+            backup = back_up(store, *sources)
+            assert (backup / "2" / "catalog").is_dir()
+
+        done = restore(store, backup, drives=2, ssds=0)
+        assert "a store with 1 data directory, but --to lists 2" in done.stderr
+        shutil.rmtree(backup / "2" / "catalog")
+        done = restore(store, backup, drives=1, ssds=1)
+        assert done.returncode == 2
+        assert "the only current catalog" in done.stderr
+
+
+def test_a_backup_that_lacks_a_minority_of_the_replicas_is_restored_whole(folder):
+    with SsdStore(folder, drives=3, ssds=[1]) as store:
+        store.begin()
+        store.stop(0)
+        shutil.rmtree(store.ssd())
+        done = run(store, "backup", *store.directories(0), "--to", folder / "backups", "--json")
+        assert done.returncode == 1
+        assert "the backup lacks its copies of the catalog" in done.stderr
+        restore(store, json.loads(done.stdout)["folder"], drives=3, ssds=0)
+        store.revive(0)
+        assert len(store.admin(0, "cluster")["drives"]) == 3
+        store.verify()
