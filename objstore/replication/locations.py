@@ -7,6 +7,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 import xxhash
 
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DataId, DriveId, origin_of
 from objstore.model.objects import Extent
@@ -108,8 +109,8 @@ def shard_ids(extent: Extent, block: int) -> list[ShardId]:
 
 
 def handoff_drives(drives: Drives, homes: Sequence[DriveId], block: bytes) -> list[DriveId]:
-    """Return the drives outside `homes`. The order differs by block, which spreads the load of a failed drive."""
+    """Return the data drives outside `homes`. The order differs by block, which spreads the load of a failed drive."""
     return sorted(
-        (drive for drive in drives if drive not in homes),
+        (drive for drive in drives if drive not in homes and not is_catalog_drive(drive)),
         key=lambda drive: xxhash.xxh3_64_digest(block + drive.encode()),
     )

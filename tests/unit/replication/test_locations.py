@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from objstore.model.drive_roles import CATALOG_ROLE, new_drive_id
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Misplaced, Scheme
 from objstore.replication.locations import block_id, handoff_drives, located, shard_ids
@@ -54,3 +55,10 @@ def test_spares_spread_and_leave_homes_out():
     assert all(sorted(order) == ["d2", "d3", "d4", "d5"] for order in orders)
     assert {order[0] for order in orders} == {"d2", "d3", "d4", "d5"}
     assert orders[0] == handoff_drives(drives, homes, bytes([0]))
+
+
+def test_a_catalog_drive_is_no_handoff_drive():
+    drives = dict.fromkeys(
+        [DriveId("home"), DriveId("other"), new_drive_id(CATALOG_ROLE, bytes(8))]
+    )
+    assert handoff_drives(drives, [DriveId("home")], b"block") == ["other"]
