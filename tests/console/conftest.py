@@ -26,7 +26,7 @@ FLAGS = (
 
 
 @contextmanager
-def running_console():
+def running_console(**variables):
     """Start a server with a console; its address is `console_url`."""
     require("browser")
     require("playwright")
@@ -34,6 +34,7 @@ def running_console():
     environment = {
         "OBJSTORE_CONSOLE_ADDRESS": f"127.0.0.1:{port}",
         "OBJSTORE_SCRUB_INTERVAL_S": "0",
+        **variables,
     }
     with S3Server(environment=environment, syncs=False) as server:
         server.console_url = f"http://127.0.0.1:{port}/"

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from objstore.cli.main import SECTIONS
-from tests.console.conftest import sign_in, watched
+from tests.console.conftest import root_cookies, running_console, sign_in, watched
 from tests.console.controls import control, text, wait_for_rows
 from tests.console.test_appearance import COVERED_CONTROLS
 from tests.kit.clients.bucket_replication import admin
@@ -134,6 +134,19 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     page.locator(".figure", has_text="Unknown").wait_for()
     page.get_by_text("Last backup:").wait_for()
     page.get_by_role("link", name=problem["text"]).wait_for()
+
+
+def test_a_store_with_a_catalog_drive_says_that_it_depends_on_both_drives(browser, tmp_path):
+    with (
+        running_console(OBJSTORE_CATALOG_DIRS=str(tmp_path / "ssd")) as server,
+        watched(browser, storage_state=root_cookies(browser, server)) as page,
+    ):
+        page.goto(f"{server.console_url}#/overview")
+        page.get_by_role("link", name=text("drives.both")).click()
+        cell = page.get_by_role("listitem").filter(has_text=text("drive.catalog", number=1))
+        cell.get_by_text(str(tmp_path / "ssd")).wait_for()
+        page.get_by_role("columnheader", name=text("tolerance.catalog-drives")).wait_for()
+        assert page.get_by_text(text("drives.both")).count() == 1
 
 
 def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):

@@ -8,7 +8,7 @@ import { t, textOr } from "../texts.js";
 
 const LOOK_MS = 10_000;
 const GUARANTEES = /** @type {const} */ (["no_data_loss", "older_writes", "reads", "writes"]);
-const KINDS = /** @type {const} */ (["nodes", "drives", "zones", "drives_after_node"]);
+const KINDS = /** @type {const} */ (["nodes", "drives", "data_drives", "catalog_drives", "zones", "drives_after_node"]);
 
 export function Tolerance() {
   const { data, error, reload } = useLoaded(
@@ -36,7 +36,7 @@ export function Tolerance() {
           "tr",
           null,
           /** @type {const} */ (["guarantee", ...kinds]).map((name) =>
-            h("th", { scope: "col" }, t(`tolerance.${name === "drives_after_node" ? "after-node" : name}`)),
+            h("th", { scope: "col" }, t(`tolerance.${name === "drives_after_node" ? "after-node" : name.replace("_", "-")}`)),
           ),
         ),
       ),
@@ -67,5 +67,5 @@ export function Tolerance() {
 function limitWords(limit, negative) {
   if (!limit) return "";
   const components = limit.limited_by.map((name) => textOr(`tolerance.by.${name.replace(" ", "-")}`, name));
-  return `${limit.count < 0 ? negative : limit.count} (${components.join(", ")})`;
+  return `${limit.count < 0 ? negative : limit.count} (${components.join(", ") || t("tolerance.all")})`;
 }
