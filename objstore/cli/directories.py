@@ -22,7 +22,7 @@ import click
 from objstore import machine, timeouts
 from objstore.config.platforms import refuse_on_windows
 from objstore.config.volumes import STORE_NAME, hung_error, store_directories
-from objstore.model.startup import EXIT_STARTUP_ERROR
+from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
 from objstore.survey import await_server, guarded, leaving_out
 
 __all__ = ["reach_directories", "reach_store", "watching"]
@@ -66,12 +66,18 @@ def reach_directories(
 def reach_store(volumes: Sequence[Path]) -> Iterator[tuple[tuple[Path, ...], tuple[Path, ...]]]:
     """Yield the data directories and the catalog directories of a store, of which some may hang.
 
-    `volumes` may include catalog directories. The others are found through the store marks.
+    `volumes` may include catalog directories. The others are found through the store marks. Raises `StartupError` if it has
+    nothing else.
     """
     from objstore.drives.catalog_paths import with_catalog_drives  # noqa: PLC0415 - keeps --help fast
 
     with reach_directories(volumes, tolerates_hung=True) as given:
         data, catalog = with_catalog_drives(given)
+        if catalog and not data:
+            raise StartupError(
+                f"{catalog[0]} is a catalog drive",
+                next_step="name the store's data directories too",
+            )
         found = [directory for directory in catalog if directory not in given]
         with _without(_find_hung(found), found):
             yield data, tuple(map(guarded, catalog))

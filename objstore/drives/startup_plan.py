@@ -54,7 +54,8 @@ REPLICATED_MIN: Final = 3
 """Minimum number of data directories for a replicated catalog, unless there is a catalog directory."""
 
 
-_MISSING = "its drive is not there: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
+_REPLACE = " To replace a lost drive, mount an empty filesystem here or list another path"
+_MISSING = f"its drive is not there: is it mounted?{_REPLACE}"
 OUTDATED: Final = "it is an outdated copy of the drive, and is rebuilt once the other replicas hold all of its catalog"
 
 
@@ -521,6 +522,7 @@ def _require_majorities(
     causes = sorted(_why_missing(drive, probes, known, places) for drive in needed)
     if known.lacks_partitions or len(known.control) == 1:
         damaged = (s.path for s in members if s.drive in known.control)
+        causes = [cause.removesuffix(_REPLACE) for cause in causes]
         raise StartupError(
             "the store's current catalog is not available, and is never replaced with an empty or older one",
             *(causes or (f"{path}: its catalog is damaged or incomplete" for path in damaged)),

@@ -155,9 +155,9 @@ async def send(web, method, path, query=(), body=b""):
     assert response.status < 300, response.body
 
 
-async def fill(directories, closed_address):
+async def fill(directories, closed_address, catalog_dirs=()):
     """Create a store at a time long past, so that every job has work at the present."""
-    async with open_web(*directories, buckets=("box", "kept")) as web:
+    async with open_web(*directories, buckets=("box", "kept"), catalog_dirs=catalog_dirs) as web:
         target = {"name": "hook", "kind": "webhook", "url": f"http://{closed_address}/"}
         await send(web, "POST", "/_/api/v1/targets", body=target)
         await send(web, "POST", "/_/api/v1/iam/CreateUser", body={"UserName": "eve"})
@@ -184,9 +184,10 @@ async def fill(directories, closed_address):
         statement |= {"Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
         await send(web, "PUT", "/box", (("policy", ""),), {"Statement": [statement]})
         await send(web, "PUT", "/box", (("logging", ""),), LOGGING)
-    async with open_node(settings_for(*directories), clock=web.clock, mode=Mode.OFFLINE_WRITE):
+    settings = settings_for(*directories, catalog_dirs=catalog_dirs)
+    async with open_node(settings, clock=web.clock, mode=Mode.OFFLINE_WRITE):
         with anyio.fail_after(60):
-            while has_lagging_replica(directories):  # noqa: ASYNC110 - there is no event for it
+            while has_lagging_replica([*directories, *catalog_dirs]):  # noqa: ASYNC110 - there is no event for it
                 await anyio.sleep(0.05)
 
 
@@ -237,6 +238,25 @@ def test_reading_commands_change_nothing(
         assert files(directories) == before, line
     assert "due" in offline("lifecycle preview box", directories).stdout.split()
     assert "initial" not in offline("bucket list", directories).stdout
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.extended)])
+def test_commands_find_the_catalog_drive(offline, tmp_path, closed_address, count) -> None:
+    data, ssd = [tmp_path / f"d{number}" for number in range(count)], tmp_path / "ssd"
+    anyio.run(fill, data, closed_address, (ssd,))
+    assert offline("account add press", data).return_value == 0
+    before = files([*data, ssd])
+    for line in READING:
+        result = offline(line, data)
+        assert result.return_value == EXIT_CODES.get(" ".join(line.split()[:2]), 0), result.output
+        assert files([*data, ssd]) == before, line
+    assert f"{ssd} is a catalog drive" in offline("bucket list", [ssd]).stderr
+    assert "complete" in offline("scrub start --wait", data).stdout
+    assert "The rewrap job has ended" in offline("master-key rotate", data).stdout
+    assert "1 restored" in offline(f"pitr restore kept --at {AT} --no-wait", data).stdout
+    assert offline("root-key rotate --yes", data).return_value == 0
+    assert len({(path / "root-keys.toml").read_text() for path in (*data, ssd)}) == 1
 
 
 def test_a_command_runs_only_the_task_that_it_names(offline, tmp_path, closed_address) -> None:
