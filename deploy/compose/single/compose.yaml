@@ -14,11 +14,14 @@ services:
       OBJSTORE_ROOT_ACCESS_KEY:
       OBJSTORE_ROOT_SECRET_KEY:
       OBJSTORE_BUCKETS:
+      # If /data is on a hard disk, an SSD can hold the catalog. It needs the second volume below. See docs/catalog-drives.md.
+      # OBJSTORE_CATALOG_DIRS: /catalog
     ports:
       - ${OBJSTORE_BIND:-127.0.0.1}:9000:9000
       - 127.0.0.1:9001:9001
     volumes:
       - data:/data
+      # - /mnt/ssd/objstore:/catalog
     healthcheck:
       test: [CMD, objstore-healthcheck]
       interval: 5s
