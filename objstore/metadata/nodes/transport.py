@@ -99,7 +99,7 @@ class NodeTransport(LocalTransport):
     def first_followers(
         self, leader: ReplicaId, partition: PartitionId, voters: Sequence[ReplicaId]
     ) -> Sequence[ReplicaId]:
-        """Prefer catalog drives, then this node, then the nodes with the most voters. Among equal nodes, the stripes take turns."""
+        """Prefer catalog drives, this node, and then the nodes with the most voters. Among equals, the stripes take turns."""
         by_node: dict[RemoteNode | None, list[ReplicaId]] = {}
         stripe = partition % STRIPES
         for voter in sorted(voters, key=lambda voter: xxh3_64_intdigest(voter.encode(), stripe)):
