@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 SEEK_S = 0.005
 BYTES_PER_S = 180e6
-DISK_BYTES = 16 << 30
+DISK_BYTES = 40 << 30
 REQUEST_BYTES_MAX = 1 << 20
 BUSY_TIMEOUT_S = 120.0
 
@@ -115,7 +115,7 @@ def mounted(source: Path, target: Path, kind: str, options: str = "") -> Iterato
 
 
 @contextlib.contextmanager
-def loop_device(file: Path) -> Iterator[Path]:
+def loop_device(file: Path, *, rotates: bool) -> Iterator[Path]:
     """Create a loop device. The kernel detaches it from `file` when its last user closes it."""
     with Path("/dev/loop-control").open("rb", 0) as control:
         number = fcntl.ioctl(control, LOOP_CTL_ADD, -1)
@@ -125,6 +125,7 @@ def loop_device(file: Path) -> Iterator[Path]:
                 flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO
                 config = struct.pack("=I56xI240x", backing.fileno(), flags)
                 fcntl.ioctl(device, LOOP_CONFIGURE, config)
+                Path(f"/sys/block/{path.name}/queue/rotational").write_text(str(int(rotates)))
                 yield path
         finally:
             retry_while_busy(fcntl.ioctl, control, LOOP_CTL_REMOVE, number)
@@ -154,7 +155,7 @@ def hard_disk(image: Path) -> Iterator[Disk]:
             )
             after_unmount.callback(server.wait)
             after_unmount.callback(server.kill)
-        disk.device = stack.enter_context(loop_device(slow))
+        disk.device = stack.enter_context(loop_device(slow, rotates=True))
         yield disk
 
 
@@ -168,7 +169,8 @@ def plain_filesystem(directory: Path) -> Iterator[None]:
         stack.callback(image.unlink)
         os.truncate(image, DISK_BYTES)
         subprocess.run(["mkfs.ext4", "-q", image], check=True)
-        stack.enter_context(mounted(stack.enter_context(loop_device(image)), directory, "ext4"))
+        device = stack.enter_context(loop_device(image, rotates=False))
+        stack.enter_context(mounted(device, directory, "ext4"))
         yield
 
 

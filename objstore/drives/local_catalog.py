@@ -23,6 +23,7 @@ from objstore.cluster.small_catalog import is_small
 from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
+from objstore.drives.large_pages import permit_large_pages
 from objstore.drives.replica_stores import ReplicaStores
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.discard_check import can_do_without
@@ -70,6 +71,7 @@ class NodeReplicas(ReplicaStores):
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the catalog file on each online drive, and assign partition leaders. The drives in `fresh` get a new file."""
         await self.place([data_dir.drive_id for data_dir in data_dirs])
+        self.allows_large_pages = await permit_large_pages(self._control, data_dirs)
         is_bootstrapped = await self._control.get(FOUNDED) is not None
         stores = {
             data_dir.drive_id: store

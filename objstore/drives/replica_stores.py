@@ -36,6 +36,8 @@ class ReplicaStores:
         """The clock with which leaders timestamp log entries. Set only in a cluster, because its nodes' clocks may differ."""
         self.permit = permit
         """Whether the files may store packed records."""
+        self.allows_large_pages = False
+        """Whether new files on hard disks may have larger pages. It is determined once, at the start."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
@@ -109,6 +111,7 @@ class ReplicaStores:
                 on_failure=self._host.on_failure,
                 kept_bytes=BALLAST_BYTES,
                 permit=self.permit,
+                allows_large_pages=self.allows_large_pages,
             )
             store = attempt(path, opening, ReplicaStore.discard)
         except (apsw.Error, ObjstoreError, OSError) as error:

@@ -73,10 +73,15 @@ class CatalogStore:
         is_dedicated: bool = False,
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
+        allows_large_pages: bool = False,
     ) -> None:
         """Open the catalog file. For the keyword arguments, see `CatalogWriter.__init__` and `CatalogWriter.start`."""
         self.writer = CatalogWriter(
-            path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
+            path,
+            on_fatal=on_fatal,
+            kept_bytes=kept_bytes,
+            reserve_bytes=reserve_bytes,
+            allows_large_pages=allows_large_pages,
         )
         self.reader = CatalogReader(path)
         self._is_dedicated = is_dedicated

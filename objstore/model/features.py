@@ -31,6 +31,7 @@ __all__ = [
     "INVENTORY",
     "INVENTORY_MAPS",
     "KEY_RESTORES",
+    "LARGE_PAGES",
     "LDAP_NAMES",
     "LIFECYCLE",
     "LINKED_DATA",
@@ -239,7 +240,11 @@ SMALL_CLUSTERS: Final = Feature("the catalog layouts of one and two nodes", 7, (
 CATALOG_DRIVES: Final = Feature("catalog drives", 7, ())
 """Drive IDs with the prefix of `objstore.model.drive_roles`. An older release would store shards on such a drive."""
 
+LARGE_PAGES: Final = Feature("catalog pages of 16 KiB", 7, ())
+"""Older releases could serve such a file, but their `backup` would misread its list of free pages."""
+
 FEATURES: Final = (
+    LARGE_PAGES,
     CATALOG_DRIVES,
     SMALL_CLUSTERS,
     ROOT_KEY_ROTATION,

@@ -90,9 +90,14 @@ def check_library(version: str | None = None) -> None:
 
 
 def open_writer(
-    path: Path, *, application_id: int, cache_kib: int, vfs: str | None = None
+    path: Path,
+    *,
+    application_id: int,
+    cache_kib: int,
+    vfs: str | None = None,
+    page_bytes: int = PAGE_BYTES,
 ) -> apsw.Connection:
-    """Open or create a database for its single writer.
+    """Open or create a database for its single writer. `page_bytes` has no effect on an existing one.
 
     Raises `UnknownFormat` if the file belongs to another application, and `apsw.FullError` if there is no space or no
     inode for the WAL and its index.
@@ -114,6 +119,7 @@ def open_writer(
             str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENT_CACHE_SIZE
         )
         with _opening(connection):
+            _set(connection, page_size=page_bytes)
             _prepare(connection, path, application_id=application_id, cache_kib=cache_kib)
             _allocate_index(path)
         return connection
@@ -176,7 +182,6 @@ def _prepare(
     _use_full_syncs(connection)
     _set(
         connection,
-        page_size=PAGE_BYTES,
         mmap_size=0,
         cache_size=-cache_kib,
         temp_store="MEMORY",

@@ -10,8 +10,8 @@ Rules
     * Work in bounded steps, between which writes continue. The freelist is a stack of trunk pages, and SQLite rewrites a trunk
       page when it allocates from it. So a step resumes at the trunk page where the last one stopped only if that is unchanged.
     * Stop at anything unexpected, because deallocating a page that is in use would destroy data.
-    * The pages that SQLite will allocate next, up to 4 MiB, keep their blocks, so deletes work if another program fills the
-      drive.
+    * The pages that SQLite will allocate next, those of one trunk page, keep their blocks, so deletes work if another program
+      fills the drive. That is up to 4 MiB with pages of 4 KiB, and 64 MiB with pages of 16 KiB.
     * If the filesystem cannot punch holes, the space remains usable for small objects.
 """
 
@@ -31,18 +31,19 @@ from objstore.model.limits import MIB
 from objstore.sqlite.file import descriptors_of
 from objstore.sqlite.wal_index import IN_MEMORY
 
-__all__ = ["FreePages", "free_leaves"]
+__all__ = ["FreePages", "free_blocks"]
 
 RECLAIM_BYTES_MIN: Final = MIB
 """The minimum reclaimable space, in bytes, that triggers a scan of SQLite's freelist to return its pages to the filesystem."""
-BACKLOG_BYTES_MIN: Final = 8 * MIB
-"""The same minimum under load, where a scan costs a checkpoint. It exceeds the 4 MiB that keep their blocks."""
+BACKLOG_TRUNKS_MIN: Final = 2
+"""The same minimum under load, where a scan costs a checkpoint, as a number of full trunk pages. One keeps its blocks."""
 STEP_TRUNKS_MIN: Final = 4
 STEP_TRUNKS_MAX: Final = 64
-"""The trunk pages of one step, with and without waiting writes. Each lists up to 4 MiB of free pages."""
+"""The trunk pages of one step, with and without waiting writes."""
 STEP_RUNS_MAX: Final = 1_000
 """A step takes no further trunk page after it has punched this many holes."""
 HEADER_BYTES: Final = 100
+_LARGEST_PAGE_BYTES: Final = 65_536
 _ENTRY_BYTES: Final = 4
 """The space that each free page takes in a trunk page. Trunk pages keep their blocks."""
 
@@ -100,7 +101,8 @@ class FreePages:
             )
         except OSError:
             return False  # SQLite will report the same error
-        return excess_bytes - self._unreclaimable_bytes >= BACKLOG_BYTES_MIN
+        trunk_bytes = self._page_bytes // _ENTRY_BYTES * self._page_bytes
+        return excess_bytes - self._unreclaimable_bytes >= BACKLOG_TRUNKS_MIN * trunk_bytes
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Deallocate some free pages by punching holes. The step is shorter if `has_writes` reports that writes are waiting.
@@ -195,15 +197,22 @@ class FreePages:
         return data
 
 
-def free_leaves(descriptor: int, page_bytes: int) -> Iterator[int]:
-    """Yield the numbers of the pages without content in a database file that has passed the integrity check and has no WAL."""
+def free_blocks(descriptor: int, block_bytes: int) -> Iterator[int]:
+    """Yield the numbers, from 1, of the blocks without content in a database that has passed the integrity check and has no WAL.
+
+    A block must not be larger than a page.
+    """
 
     def read(offset: int, size_bytes: int) -> bytes:
         return machine.read_at(descriptor, size_bytes, offset)
 
-    header = _Header(*struct.unpack_from(">III", read(0, HEADER_BYTES), 28))
-    for trunk in _trunks(read, header, page_bytes):
-        yield from trunk.leaves
+    start = read(0, HEADER_BYTES)
+    (page_bytes,) = struct.unpack_from(">H", start, 16)
+    page_bytes = _LARGEST_PAGE_BYTES if page_bytes == 1 else page_bytes
+    count = page_bytes // block_bytes
+    for trunk in _trunks(read, _Header(*struct.unpack_from(">III", start, 28)), page_bytes):
+        for leaf in trunk.leaves:
+            yield from range((leaf - 1) * count + 1, leaf * count + 1)
 
 
 def _trunks(

@@ -27,7 +27,7 @@ from objstore.metadata.sqlite.partition_rows import Slice, read_slices
 from objstore.model.errors import Corrupt
 from objstore.model.names import PartitionId
 from objstore.sqlite.file import PAGE_BYTES
-from objstore.sqlite.free_pages import free_leaves
+from objstore.sqlite.free_pages import free_blocks
 
 __all__ = ["pack_pages", "pack_rows", "unpack_catalog"]
 
@@ -83,11 +83,11 @@ def _pack(drive: Path, chunks: Iterable[Chunk], earlier: Iterable[Path]) -> int:
 
 
 def _pages(path: Path, *, skips_free: bool) -> Iterator[Chunk]:
-    """Yield the pages of a file, and deallocate it meanwhile, so that a backup does not need its space twice."""
+    """Yield a file in chunks of 4 KiB, and deallocate it meanwhile, so that a backup does not need its space twice."""
     with path.open("r+b") as file:
         last = -(-path.stat().st_size // PAGE_BYTES)
         is_free = bytearray(last // 8 + 1)
-        for number in free_leaves(file.fileno(), PAGE_BYTES) if skips_free else ():
+        for number in free_blocks(file.fileno(), PAGE_BYTES) if skips_free else ():
             is_free[number // 8] |= 1 << number % 8
         for number in range(1, last + 1):
             if not is_free[number // 8] & 1 << number % 8:

@@ -16,6 +16,7 @@ from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.drives.directories import DataDirectories
+from objstore.drives.large_pages import permit_large_pages
 from objstore.membership.local.drive_rollback import rebuild_if_rolled_back, register_acknowledged
 from objstore.membership.local.packing_level import grant_on_request, initial_permit
 from objstore.membership.local.replicas import LocalReplicas
@@ -52,6 +53,7 @@ async def open_catalog(
     requested = asyncio.Event()
     permit = await initial_permit(control, requested)
     replicas = LocalReplicas(node, patient, sites, permit)
+    replicas.allows_large_pages = await permit_large_pages(control, sites.listed)
     granting = supervised().add(
         partial(grant_on_request, permit, control, requested), may_return=True
     )

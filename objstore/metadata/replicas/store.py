@@ -98,6 +98,7 @@ class ReplicaStore:
         vfs: str | None = None,
         kept_bytes: int = 0,
         permit: PackingPermit | None = None,
+        allows_large_pages: bool = False,
     ) -> None:
         """Open the catalog file, and reserve `kept_bytes` of drive space for it in a ballast file. Raises `apsw.Error`."""
         self.path = path
@@ -116,7 +117,8 @@ class ReplicaStore:
         self._on_failure = on_failure
         self._ballast = BallastFile(path, kept_bytes)
         self._connection = open_with_ballast(
-            self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
+            self._ballast,
+            lambda: open_catalog_writer(path, vfs=vfs, allows_large_pages=allows_large_pages),
         )
         self.identity = identity_of(path)
         """The device and inode numbers of the catalog's files when they were opened, to detect their deletion or replacement."""

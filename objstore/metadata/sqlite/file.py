@@ -9,8 +9,11 @@ from typing import Final
 
 import apsw
 
+from objstore.free_space import space_of
+from objstore.machine.disks import is_on_hard_disks
 from objstore.model.errors import UnknownFormat
-from objstore.sqlite.file import open_reader, open_writer
+from objstore.model.limits import GIB, KIB
+from objstore.sqlite.file import PAGE_BYTES, open_reader, open_writer
 from objstore.sqlite.format import FileFormat, migrate
 
 __all__ = [
@@ -24,6 +27,7 @@ __all__ = [
     "SNAPSHOTS_FORMAT",
     "TOMBSTONES_FORMAT",
     "FileIdentity",
+    "gains_from_large_pages",
     "identity_of",
     "open_catalog_reader",
     "open_catalog_writer",
@@ -64,6 +68,10 @@ FORMAT: Final = FileFormat(
         number: partial(_schema, number) for number in range(BASE_FORMAT + 1, FORMAT_VERSION + 1)
     },
 )
+HARD_DISK_PAGE_BYTES: Final = 16 * KIB
+"""Larger pages save seeks, but each commit writes more bytes. Only a hard disk gains from that trade."""
+HARD_DISK_BYTES_MIN: Final = 32 * GIB
+"""A smaller filesystem keeps small pages, because large ones that are free can keep 128 MiB allocated."""
 WRITER_CACHE_KIB: Final = 4 * 1024
 """The writer's SQLite page cache size. It is small because each commit scans the cache, and few written pages are read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
@@ -72,10 +80,20 @@ READER_CACHE_KIB: Final = 2 * 1024
 """A reader's SQLite page cache size. It is small because each process has one cache per file, and any commit invalidates it."""
 
 
-def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:
-    """Open the catalog for its single writer, creating or migrating it if necessary. Raises `UnknownFormat`."""
+def open_catalog_writer(
+    path: Path, *, vfs: str | None = None, allows_large_pages: bool = False
+) -> apsw.Connection:
+    """Open the catalog for its single writer, creating or migrating it if necessary. Raises `UnknownFormat`.
+
+    `allows_large_pages` says that the store may use `objstore.model.features.LARGE_PAGES`.
+    """
+    is_large = allows_large_pages and gains_from_large_pages(path.parent)
     connection = open_writer(
-        path, application_id=APPLICATION_ID, cache_kib=WRITER_CACHE_KIB, vfs=vfs
+        path,
+        application_id=APPLICATION_ID,
+        cache_kib=WRITER_CACHE_KIB,
+        vfs=vfs,
+        page_bytes=HARD_DISK_PAGE_BYTES if is_large else PAGE_BYTES,
     )
     try:
         connection.pragma("cache_spill", -WRITER_SPILL_KIB)
@@ -85,6 +103,14 @@ def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connectio
         connection.close()
         raise
     return connection
+
+
+def gains_from_large_pages(directory: Path) -> bool:
+    try:
+        is_large = space_of(directory).total_bytes >= HARD_DISK_BYTES_MIN
+    except OSError:
+        return False
+    return is_large and is_on_hard_disks(directory)
 
 
 def open_catalog_reader(path: Path) -> apsw.Connection:

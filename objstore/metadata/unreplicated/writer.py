@@ -80,6 +80,7 @@ class CatalogWriter:
         vfs: str | None = None,
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
+        allows_large_pages: bool = False,
     ) -> None:
         """Open the catalog file.
 
@@ -91,7 +92,8 @@ class CatalogWriter:
         self._on_fatal = on_fatal
         self._ballast = BallastFile(path, kept_bytes)
         self._connection = open_with_ballast(
-            self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
+            self._ballast,
+            partial(open_catalog_writer, path, vfs=vfs, allows_large_pages=allows_large_pages),
         )
         self._transactor = Transactor(self._connection, self.stats)
         self._queue: deque[_Queued] = deque()

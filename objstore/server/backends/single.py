@@ -17,6 +17,7 @@ from objstore.drives.catalog_monitor import CatalogDriveMonitor
 from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory
+from objstore.drives.large_pages import permit_large_pages
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.stores import CatalogStore
@@ -100,6 +101,7 @@ async def open_single(
             on_fatal=end_process,
             is_dedicated=settings.workers >= DEDICATED_MAIN_FROM,
             kept_bytes=BALLAST_BYTES,
+            allows_large_pages=await permit_large_pages(control, [home]),
             reserve_bytes=directories.reserve_bytes,
         )
     catalog = SqlCatalog([await process.stack.enter_async_context(store)])
