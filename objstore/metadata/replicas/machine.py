@@ -62,8 +62,9 @@ from objstore.metadata.replicas.events import (
 )
 from objstore.metadata.replicas.history import LogHistory
 from objstore.metadata.replicas.image_installer import ImageInstaller
+from objstore.metadata.replicas.lag_limit import LagLimit
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
-from objstore.metadata.replicas.pace import GROUP_COMMANDS, ApplyPace
+from objstore.metadata.replicas.pace import ApplyPace
 from objstore.metadata.replicas.partition import (
     PartitionReplica,
     Pending,
@@ -113,6 +114,7 @@ class ReplicaMachine:
         self._dirty: dict[PartitionId, None] = {}
         self._deadlines: dict[PartitionId, Instant] = {}
         self._proposals: dict[PartitionId, list[Proposal]] = {}
+        self._lag_limit = LagLimit(replica)
         self._bootstraps: list[Bootstrap] = []
         self._staging: list[Stage] = []
         self._readies: list[tuple[PartitionReplica, Ready]] = []
@@ -269,8 +271,10 @@ class ReplicaMachine:
                 replica.log.first_followers = self._outlet.first_followers(
                     partition, membership.voters
                 )
-            for start in range(0, len(batch), GROUP_COMMANDS):  # A follower cannot split an entry.
-                part = batch[start : start + GROUP_COMMANDS]
+            parts, waiting = self._lag_limit.split(replica, batch, now)
+            if waiting:
+                self._proposals[partition] = waiting
+            for part in parts:
                 commands: Any = tuple(item.command for item in part)
                 index = replica.log.propose([encode_commands(commands, stamp)], now)
                 if isinstance(index, int):
